@@ -18,12 +18,15 @@ fn main() {
 fn checked_out_commit() -> Option<String> {
     let commit = git(&["rev-parse", "--verify", "HEAD"])?;
     watch("HEAD");
+
     // The reflog also changes if the branch is packed, and so has no file of its own.
     watch("logs/HEAD");
     watch("reftable");
+
     if let Some(branch) = git(&["symbolic-ref", "HEAD"]) {
         watch(&branch);
     }
+
     Some(commit)
 }
 

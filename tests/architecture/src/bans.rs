@@ -36,6 +36,7 @@ fn settings_of(text: &str) -> Result<BTreeSet<String>, String> {
             settings.insert(format!("{key} = {value}"));
         }
     }
+
     Ok(settings)
 }
 

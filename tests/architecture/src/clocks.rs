@@ -50,5 +50,6 @@ pub fn breaches(files: &[SourceFile]) -> Breaches {
             file.path
         ))
     };
+
     checked.filter_map(breach).collect()
 }

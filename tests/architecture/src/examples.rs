@@ -14,6 +14,7 @@ pub fn blocks(page: &str) -> Vec<(String, Option<String>)> {
     let mut found = Vec::new();
     while let Some(line) = lines.next() {
         let Some(name) = line.strip_prefix(MARK).and_then(|rest| rest.strip_suffix(MARK_ENDS)) else { continue };
+
         let opened = lines.next().is_some_and(|line| line.starts_with("```"));
         let mut text = String::new();
         let closed = opened
@@ -27,6 +28,7 @@ pub fn blocks(page: &str) -> Vec<(String, Option<String>)> {
             });
         found.push((name.to_owned(), closed.then_some(text)));
     }
+
     found
 }
 
@@ -41,6 +43,7 @@ pub fn breaches(page: &str, text: &str, read: impl Fn(&str) -> Option<String>) -
         }
         _ => None,
     };
+
     blocks(text).into_iter().filter_map(differs).collect()
 }
 
@@ -57,12 +60,15 @@ mod tests {
         let read = |name: &str| (name == "docs/examples/a.py").then(|| "one\n\ntwo\n".to_owned());
         assert_eq!(blocks(&page("x\n")), [("docs/examples/a.py".to_owned(), Some("x\n".to_owned()))]);
         assert_eq!(breaches("p.md", &page("one\n\ntwo\n"), read), Breaches::new());
+
         for wrong in ["one\ntwo\n", "one\n\ntwo \n", "one\n\ntwo\nthree\n", ""] {
             assert!(breaches("p.md", &page(wrong), read)[0].contains("another text"), "{wrong:?}");
         }
         assert!(breaches("p.md", &page("one\n\ntwo\n"), |_| None)[0].contains("does not exist"));
+
         let loose = "<!-- the file docs/examples/a.py -->\n\n```python\none\n\ntwo\n```\n";
         assert!(breaches("p.md", loose, read)[0].contains("no code block"));
+
         let open = "<!-- the file docs/examples/a.py -->\n```python\none\n\ntwo\n";
         assert!(breaches("p.md", open, read)[0].contains("no code block"));
     }

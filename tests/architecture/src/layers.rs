@@ -64,6 +64,7 @@ impl LayerTable {
                 _ => return Err(format!("layers.toml: unknown or misshapen key `{key}`")),
             }
         }
+
         Ok(result)
     }
 
@@ -76,11 +77,13 @@ impl LayerTable {
         for name in self.crates.keys().filter(|name| !known.contains(name.as_str())) {
             breaches.push(format!("layers.toml declares `{name}`, which is no package of the workspace"));
         }
+
         for package in packages {
             let Some(layer) = self.crates.get(&package.name) else {
                 breaches.push(format!("`{}` stands on no floor: declare it in layers.toml", package.name));
                 continue;
             };
+
             for dependency in &package.dependencies {
                 let breach = match dependency.name.strip_prefix(PREFIX) {
                     Some(target) => self.breach_of_arrow(package, layer, target, dependency.kind),
@@ -89,6 +92,7 @@ impl LayerTable {
                 breaches.extend(breach);
             }
         }
+
         breaches
     }
 
@@ -106,6 +110,7 @@ impl LayerTable {
                 }
             }
         }
+
         for seal in &self.sealed {
             for name in seal.crates.iter().chain(&seal.crates_in_tests) {
                 if !self.crates.contains_key(name) {
@@ -113,6 +118,7 @@ impl LayerTable {
                 }
             }
         }
+
         breaches
     }
 
@@ -125,6 +131,7 @@ impl LayerTable {
             Some(below) if below.floor == layer.floor => "same-floor ",
             _ => "",
         };
+
         (!declared).then(|| format!("undeclared {direction}arrow from `{}` to `{target}`", package.name))
     }
 
@@ -143,12 +150,14 @@ impl LayerTable {
             });
             return (!allowed).then(|| format!("`{library}` is sealed and must not appear in `{}`", package.name));
         }
+
         if self.rule_floors.contains(&layer.floor) {
             let allowed = self.rule_libraries.allow(library, kind);
             let floor = layer.floor;
             return (!allowed)
                 .then(|| format!("`{}` is on floor {floor}, where `{library}` must not appear", package.name));
         }
+
         let allowed = self.open.allow(library, kind);
         (!allowed)
             .then(|| format!("`{library}`, used by `{}`, is neither sealed nor open in layers.toml", package.name))
@@ -159,6 +168,7 @@ impl Layer {
     fn parse(name: &str, value: &Value) -> Result<Self, String> {
         let table = value.as_table().ok_or_else(|| format!("layers.toml: crates.{name} is no table"))?;
         refuse_unknown(&format!("crates.{name}"), table, &["floor", "uses", "uses_in_tests"])?;
+
         let floor = table.get("floor").and_then(Value::as_integer);
         Ok(Layer {
             floor: floor.ok_or_else(|| format!("layers.toml: crates.{name} has no floor"))?,
@@ -363,6 +373,7 @@ mod tests {
                                  {"name": "protox", "kind": "build"}, {"name": "tempfile", "kind": "dev"}]}]}"#,
         )
         .unwrap();
+
         let expected = [("openraft", Always), ("protox", Always), ("tempfile", Tests)];
         assert_eq!(packages[0].dependencies, package("raft", &expected).dependencies);
         assert_eq!(packages[0].name, "raft");

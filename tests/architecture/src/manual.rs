@@ -52,6 +52,7 @@ pub fn broken_anchors(pages: &[SourceFile]) -> Breaches {
             }
         }
     }
+
     breaches
 }
 
@@ -69,12 +70,14 @@ pub fn broken_references(file: &SourceFile, pages: &[SourceFile]) -> Breaches {
             missing.push(link);
         }
     }
+
     for (end, _) in file.text.match_indices(AFTER_TITLE) {
         let title = file.text.split_at(end).0.rsplit('"').next().unwrap_or("");
         if !pages.iter().any(|page| headings(page).any(|heading| heading == title)) {
             missing.push(title);
         }
     }
+
     missing.iter().map(|name| format!("{} refers to `{name}`, which is not in the manual", file.path)).collect()
 }
 

@@ -52,6 +52,7 @@ pub fn metrics(files: &[SourceFile]) -> BTreeMap<String, Metric> {
         let code = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         by_crate.entry(name.map_or("", |(name, _)| name)).or_default().push(code);
     }
+
     let mut found: BTreeMap<String, Metric> = BTreeMap::new();
     for texts in by_crate.values() {
         let constants: BTreeMap<&str, (&str, String)> = texts.iter().flat_map(|text| constants(text)).collect();
@@ -60,16 +61,19 @@ pub fn metrics(files: &[SourceFile]) -> BTreeMap<String, Metric> {
             let name = constants.get(constant).map_or_else(|| argument.trim_matches('"'), |(name, _)| name);
             name.starts_with(PREFIX).then(|| name.to_owned())
         };
+
         for (kind, text) in KINDS.iter().flat_map(|kind| texts.iter().map(move |text| (kind, text))) {
             for arguments in calls(text, kind) {
                 let Some(name) = arguments.first().and_then(|first| name_of(first)) else { continue };
                 let metric = found.entry(name).or_default();
                 metric.kind = (*kind).to_owned();
+
                 for (label, value) in arguments.iter().filter_map(|argument| argument.split_once("=>")) {
                     let values = metric.labels.entry(label.trim().trim_matches('"').to_owned()).or_default();
                     values.extend(values_of(value.trim()));
                 }
             }
+
             for arguments in calls(text, &format!("describe_{kind}")) {
                 let Some(name) = arguments.first().and_then(|first| name_of(first)) else { continue };
                 if let Some(meaning) = arguments.last().and_then(|last| literal(last)) {
@@ -80,12 +84,14 @@ pub fn metrics(files: &[SourceFile]) -> BTreeMap<String, Metric> {
                 }
             }
         }
+
         for (name, comment) in constants.into_values() {
             if let Some(metric) = found.get_mut(name).filter(|metric| metric.meaning.is_empty()) {
                 metric.meaning = comment;
             }
         }
     }
+
     found
 }
 
@@ -98,14 +104,17 @@ fn constants(text: &str) -> Vec<(&str, (&str, String))> {
             comment.push(words.trim());
             continue;
         }
+
         let constant = line.split_once("const ").and_then(|(_, rest)| rest.split_once(": &str = \""));
         if let Some((identifier, name)) = constant
             && name.starts_with(PREFIX)
         {
             found.push((identifier, (name.trim_end_matches("\";"), comment.join(" "))));
         }
+
         comment.clear();
     }
+
     found
 }
 
@@ -140,8 +149,10 @@ fn arguments(rest: &str) -> Vec<String> {
             }
             _ => {}
         }
+
         found.last_mut().into_iter().for_each(|last| last.push(c));
     }
+
     found.iter().map(|argument| argument.trim().to_owned()).filter(|argument| !argument.is_empty()).collect()
 }
 
@@ -181,6 +192,7 @@ pub fn rendered(page: &str, metrics: &BTreeMap<String, Metric>) -> String {
             let rest = if values.contains(OTHERS) && !known.is_empty() { ", …" } else { "" };
             if known.is_empty() { format!("`{label}`") } else { format!("`{label}`: {}{rest}", known.join(", ")) }
         };
+
         let labels: Vec<String> = metric.labels.iter().map(label).collect();
         let kind = &metric.kind;
         let labels = labels.join("; ");
@@ -188,6 +200,7 @@ pub fn rendered(page: &str, metrics: &BTreeMap<String, Metric>) -> String {
         let rows = if ESSENTIAL.contains(&name.as_str()) { &mut essential } else { &mut others };
         rows.push_str(&format!("| `{name}` | {kind} | {labels} | {meaning} |\n"));
     }
+
     format!("{}\n\n{HEADER}{essential}\n## Other metrics\n\n{HEADER}{others}", introduction.trim_end())
 }
 
@@ -243,6 +256,7 @@ fn count(reason: &str) {
             found.keys().collect::<Vec<_>>(),
             ["rollcall_open", "rollcall_refused_total", "rollcall_silent_seconds"]
         );
+
         let refused = &found["rollcall_refused_total"];
         assert_eq!((refused.kind.as_str(), refused.meaning.as_str()), ("counter", "Things that were refused."));
         assert_eq!(refused.labels.keys().collect::<Vec<_>>(), ["node", "reason"]);
@@ -255,7 +269,9 @@ fn count(reason: &str) {
     fn an_undescribed_metric_and_an_outdated_page_are_reported() {
         let mut found = found();
         assert_eq!(breaches("# Metrics\n", &found).len(), 2);
+
         found.remove("rollcall_silent_seconds");
+
         let page = rendered("# Metrics\n", &found);
         assert!(page.contains(
             "| `rollcall_refused_total` | counter | `node`; `reason`: `too, (large`, … | Things that were refused |"

@@ -19,6 +19,7 @@ pub fn scattered_types(source_folder: &str, files: &[SourceFile]) -> Breaches {
             definitions.entry(name).or_default().push(&file.path);
         }
     }
+
     let mut files_of: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
     for file in &files {
         for name in file.text.split("\nimpl").skip(1).filter_map(inherent_type) {
@@ -27,6 +28,7 @@ pub fn scattered_types(source_folder: &str, files: &[SourceFile]) -> Breaches {
             files_of.entry((definition, name)).or_default().insert(&file.path);
         }
     }
+
     files_of.retain(|_, files| files.len() > FILES_PER_TYPE_MAX);
     files_of
         .iter()
@@ -47,6 +49,7 @@ fn inherent_type(text: &str) -> Option<&str> {
         depth += i32::from(character == '<') - i32::from(character == '>' && !header[..at].ends_with('-'));
         depth == 0 && character.is_whitespace()
     })?;
+
     let mut words = header[generics_end..].split_whitespace();
     let name = words.next()?.split('<').next()?.rsplit("::").next()?;
     words.all(|word| word != "for").then_some(name)
@@ -108,11 +111,13 @@ fn by_module<'a>(source_folder: &str, files: &'a [SourceFile]) -> ModuleTexts<'a
 fn import_graph<'a>(modules: &ModuleTexts<'a>) -> ImportGraph<'a> {
     let mut module_of = re_exports(modules);
     module_of.extend(modules.keys().map(|module| (*module, *module)));
+
     let mut imports = ImportGraph::new();
     for (module, texts) in modules {
         let used = texts.iter().flat_map(|text| imported(text)).filter_map(|name| module_of.get(name).copied());
         imports.insert(module, used.filter(|used| used != module).collect());
     }
+
     imports
 }
 
@@ -125,11 +130,13 @@ fn re_exports<'a>(modules: &ModuleTexts<'a>) -> BTreeMap<&'a str, &'a str> {
         let path = path.trim_start_matches("crate::");
         let Some((module, texts)) = modules.get_key_value(first_word(path)) else { continue };
         module_of.extend(path.split(is_separator).map(|name| (name, *module)));
+
         if path.ends_with('*') {
             let items = texts.iter().flat_map(|text| text.lines()).filter_map(|line| line.strip_prefix("pub "));
             module_of.extend(items.filter_map(|item| Some((first_word(item.split_once(' ')?.1), *module))));
         }
     }
+
     module_of
 }
 
@@ -150,11 +157,13 @@ fn imported(text: &str) -> Vec<&str> {
         if text[..at].rsplit('\n').next().is_some_and(|line| line.contains("//")) {
             continue;
         }
+
         let path = &text[at + prefix.len()..];
         if !path.starts_with('{') {
             modules.push(first_word(path));
             continue;
         }
+
         let mut depth = 0;
         for (at, character) in path.char_indices() {
             depth += i32::from(character == '{') - i32::from(character == '}');
@@ -165,6 +174,7 @@ fn imported(text: &str) -> Vec<&str> {
             }
         }
     }
+
     modules.retain(|module| !module.is_empty());
     modules
 }

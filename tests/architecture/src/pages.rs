@@ -63,6 +63,7 @@ fn joined(folder: &str, target: &str) -> String {
             part => parts.push(part),
         }
     }
+
     parts.join("/")
 }
 

@@ -43,11 +43,13 @@ pub fn breaches_of_size(files: &[SourceFile]) -> Breaches {
     if too_long.is_empty() {
         return Breaches::new();
     }
+
     too_long.sort_by_key(|file| std::cmp::Reverse(lines(file)));
     let mut breaches: Breaches = too_long
         .iter()
         .map(|file| format!("{}: {} lines, at most {LINES_MAX}: split it by what it holds", file.path, lines(file)))
         .collect();
+
     let mut long: Vec<_> = files.iter().filter(|file| (LINES_AIM + 1..=LINES_MAX).contains(&lines(file))).collect();
     long.sort_by_key(|file| std::cmp::Reverse(lines(file)));
     breaches.extend(long.iter().map(|file| format!("  (also above {LINES_AIM}: {}, {})", file.path, lines(file))));
@@ -84,6 +86,7 @@ pub fn breaches_of_doc_examples(files: &[SourceFile]) -> Breaches {
             let line = line.trim_start();
             let Some(comment) = line.strip_prefix("///").or_else(|| line.strip_prefix("//!")) else { continue };
             let Some(language) = comment.trim_start().strip_prefix("```") else { continue };
+
             let is_rust = ["", "rust", "no_run", "should_panic", "compile_fail"].contains(&language.trim());
             if !inside && is_rust {
                 breaches.push(format!(
@@ -92,9 +95,11 @@ pub fn breaches_of_doc_examples(files: &[SourceFile]) -> Breaches {
                     number + 1
                 ));
             }
+
             inside = !inside;
         }
     }
+
     breaches
 }
 

@@ -62,6 +62,7 @@ fn package_of(value: &Value) -> Result<Package, String> {
         };
         dependencies.push(Dependency { name: text(&dependency["name"])?, kind });
     }
+
     let mut roots = Vec::new();
     let mut untested = Vec::new();
     for target in value["targets"].as_array().ok_or("a package has no target list")? {
@@ -74,6 +75,7 @@ fn package_of(value: &Value) -> Result<Package, String> {
             roots.push(root);
         }
     }
+
     Ok(Package {
         name: full_name.strip_prefix(PREFIX).unwrap_or(&full_name).to_owned(),
         dir: manifest.parent().unwrap_or(Path::new("")).to_owned(),
@@ -104,6 +106,7 @@ pub fn packages() -> Result<Vec<Package>, String> {
     if !output.status.success() {
         return Err(format!("cargo metadata failed: {}", String::from_utf8_lossy(&output.stderr)));
     }
+
     packages_of(&String::from_utf8_lossy(&output.stdout))
 }
 
@@ -128,6 +131,7 @@ pub fn files_under(folder: &Path, extensions: &[&str]) -> Result<Vec<PathBuf>, S
             }
         }
     }
+
     found.sort();
     Ok(found)
 }

@@ -29,6 +29,7 @@ fn sources_under(folders: &[&str], endings: &[&str]) -> Vec<SourceFile> {
         .filter(|file| !file.text.starts_with("// This file is @generated"))
         .collect();
     assert!(files.len() > 20, "the sources were not found");
+
     files
 }
 
@@ -40,6 +41,7 @@ fn project_files() -> Vec<PathBuf> {
         .output()
         .unwrap();
     assert!(output.status.success(), "git ls-files failed: {}", String::from_utf8_lossy(&output.stderr));
+
     let names = String::from_utf8(output.stdout).unwrap();
     names.split('\0').filter(|name| !name.is_empty()).map(|name| root().join(name)).filter(|p| p.is_file()).collect()
 }
@@ -76,6 +78,7 @@ fn only_the_platform_crate_depends_on_the_operating_system() {
         let found = banned.iter().find(|text| code.contains(**text))?;
         Some(format!("{} has `{found}`: see crates/base/platform/src/lib.rs", file.path))
     };
+
     let files = sources_under(&["crates"], &["rs"]);
     assert_none(files.iter().filter(|file| is_checked(&file.path)).filter_map(breach).collect());
 }
@@ -220,14 +223,17 @@ fn pages_link_every_example_or_show_it_as_it_is_run() {
     let mut shown: Vec<String> =
         pages.iter().flat_map(|page| examples::blocks(&page.text)).map(|(name, _)| name).collect();
     shown.extend(pages.iter().flat_map(|page| pages::names_in(&page.path, &page.text)));
+
     let files = workspace::files_under(&root().join("docs/examples"), &["py", "sh", "go"]).unwrap();
     assert!(files.len() >= 3, "the examples were not found");
+
     let mut breaches: Breaches = files
         .iter()
         .map(|path| from_root(path))
         .filter(|name| !shown.contains(name))
         .map(|name| format!("{name} is an example that no page shows or links"))
         .collect();
+
     let read = |name: &str| std::fs::read_to_string(root().join(name)).ok();
     breaches.extend(pages.iter().flat_map(|page| examples::breaches(&page.path, &page.text, read)));
     assert_none(breaches);
@@ -238,6 +244,7 @@ fn every_metric_is_described_in_the_metrics_reference() {
     let metrics = metric_names::metrics(&sources_under(&["crates"], &["rs"]));
     assert!(metrics.len() > 60, "the metrics were not found: {:?}", metrics.keys());
     assert_eq!(metric_names::ESSENTIAL.into_iter().find(|name| !metrics.contains_key(*name)), None);
+
     let path = root().join(metric_names::PAGE);
     let page = workspace::read(&path).unwrap();
     if std::env::var_os("ROLLCALL_TEST_REWRITE").is_some_and(|value| value == "1") {

@@ -21,6 +21,7 @@ pub(crate) fn call(cluster: &Cluster, node: usize, method: &str, path: &str, bod
             &[("Authorization", &authorization)],
             body,
         )?;
+
         if response.status < 300 { Ok(response.text()) } else { Err(response.text()) }
     })
 }

@@ -33,9 +33,11 @@ impl Backlog {
             let candidates = (0..CANDIDATES_MAX).map(|number| format!("{name}-{number}"));
             ids.extend(candidates.filter(|id| cluster.answer(0, id).partition == partition).take(SESSIONS_PER_GROUP));
         }
+
         for id in &ids {
             subscribe_and_leave(cluster, 0, &session(id, LONG_EXPIRY_S), id);
         }
+
         Backlog { ids, messages: 0 }
     }
 
@@ -52,12 +54,15 @@ impl Backlog {
                 publisher.send_publish(id, &payload, 1, packet_id).expect("the backlog is published");
                 waiting.insert(packet_id);
             }
+
             if waiting.is_empty() {
                 break;
             }
+
             let packet = next_packet(&mut publisher, "an acknowledgement for the backlog");
             publisher.settle(&packet, &mut waiting);
         }
+
         self.messages += messages;
     }
 
@@ -66,6 +71,7 @@ impl Backlog {
         for (id, node) in self.ids.iter().zip((0..cluster.nodes.len()).cycle()) {
             let (mut connection, is_present) = connect(cluster, node, &session(id, LONG_EXPIRY_S));
             assert!(is_present, "{id} has lost its session and {} messages", self.messages);
+
             for number in 0..self.messages {
                 let packet = next_packet(&mut connection, &format!("message {number} of {id}"));
                 let message = packet.delivered(Version::V5).unwrap_or_else(|| panic!("{id} gets {packet:?}"));

@@ -288,6 +288,7 @@ impl Cell {
             Kind::IdleThenKillAll => idle::crash_while_idle(cluster, target),
             _ => {}
         }
+
         target
     }
 
@@ -359,10 +360,13 @@ impl Cell {
                 last(AWAY);
                 cluster.nodes[target].start();
                 recorder.fault(self.line(cluster.nodes[target].name.clone(), from_ns, recorder.now()));
+
                 // A majority must be there when the next one goes.
                 cluster.wait_node_ready(target);
+
                 let network = cluster.network.as_ref().expect("the cell has a network");
                 let cut_ns = recorder.now();
+
                 network.cut_from_peers(next);
                 last(FAULT);
                 network.heal(next);
@@ -370,6 +374,7 @@ impl Cell {
                     killed: false,
                     ..self.line(cluster.nodes[next].name.clone(), cut_ns, recorder.now())
                 });
+
                 return;
             }
             Kind::KillUnderPauses(_) => {
@@ -381,6 +386,7 @@ impl Cell {
                     cluster.nodes[leader].resume();
                     last(ELECTION_TIMEOUT.mul_f32(1.5));
                 }
+
                 cluster.nodes[target].start();
             }
             Kind::KillBesideHungDisk(_) => {
@@ -448,15 +454,18 @@ impl Cell {
                     Kind::Narrow(_, kbit) => packets::narrow(network, target, kbit),
                     _ => packets::reset(network, target),
                 }
+
                 last(FAULT);
                 if let Kind::HearsLate(..) = self.kind {
                     assert_others_took_over(cluster, target);
                 }
+
                 network.heal(target);
                 packets::heal(network, nodes);
                 drop(delaying);
             }
         }
+
         let target = match self.kind {
             Kind::KillAll
             | Kind::IdleThenKillAll
@@ -488,6 +497,7 @@ impl Cell {
                 | Kind::ClockOffset(_)
                 | Kind::LoseDisk(_)
         );
+
         Fault {
             cell: self.name.to_owned(),
             fault: self.name.to_owned(),

@@ -34,18 +34,23 @@ pub(crate) fn die_at_each(cluster: &mut Cluster, target: usize) {
         cluster.nodes[target].kill();
         cluster.nodes[target].set_variable(VARIABLE, &format!("{point}:{pass}"));
         cluster.nodes[target].start();
+
         let leader_dies = point.contains("vote").then(|| cluster.leader()).filter(|leader| *leader != target);
         if let Some(leader) = leader_dies {
             cluster.nodes[leader].kill();
             cluster.nodes[leader].start();
         }
+
         let ended = cluster.nodes[target].ended(DIES_WITHIN);
         assert_eq!(ended.signal(), Some(ABORTED), "the node dies at {point}, and nowhere else");
+
         cluster.nodes[target].unset_variable(VARIABLE);
         cluster.nodes[target].start();
+
         if let Some(leader) = leader_dies {
             cluster.wait_node_ready(leader);
         }
+
         cluster.wait_node_ready(target);
     }
 }

@@ -50,6 +50,7 @@ pub fn hold_back(mean_ms: u64, jitter_ms: u64) -> std::io::Result<()> {
     queue.bind(QUEUE)?;
     queue.set_queue_max_len(QUEUE, HELD_MOST)?;
     queue.set_nonblocking(true);
+
     let mut random = rand::rng();
     let mut held = BinaryHeap::new();
     for number in 0.. {
@@ -62,13 +63,16 @@ pub fn hold_back(mean_ms: u64, jitter_ms: u64) -> std::io::Result<()> {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
         }
+
         while held.peek().is_some_and(|Reverse(first)| first.due <= Instant::now()) {
             if let Some(Reverse(Held { mut packet, .. })) = held.pop() {
                 packet.set_verdict(Verdict::Accept);
                 queue.verdict(packet)?;
             }
         }
+
         std::thread::sleep(STEP);
     }
+
     Ok(())
 }

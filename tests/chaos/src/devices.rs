@@ -67,17 +67,20 @@ pub(crate) fn keep_residents(shared: &Shared, node: usize) {
         let (mut connection, _) = Connection::connect(shared.nodes[node].1.mqtt, &connect).ok()?;
         connection.subscribe_at(&format!("devices/{id}/#"), 2).ok().map(|_| connection)
     };
+
     let mut residents: Vec<Connection> = Vec::new();
     while shared.phase() != FINISH {
         // A node closes all its connections together, so the oldest one represents them.
         if residents.first_mut().is_some_and(|oldest| oldest.next(RESIDENT_READ_TIMEOUT) != Arrival::Silence) {
             residents.clear();
         }
+
         let missing = residents.len()..2 * RESIDENTS;
         residents.extend(missing.clone().map_while(subscribe));
         if !missing.is_empty() && residents.len() == missing.end {
             shared.populated_nodes.fetch_add(1, Ordering::SeqCst);
         }
+
         wait(RESIDENT_CHECK_INTERVAL);
     }
 }

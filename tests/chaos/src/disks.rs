@@ -24,6 +24,7 @@ fn inspect(cluster: &Cluster, at: usize) -> Disk {
     let output = output.expect("rollcall inspect starts");
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "the disk of {} cannot be read: {said}", cluster.nodes[at].name);
+
     let mut disk = Disk::default();
     for line in String::from_utf8(output.stdout).expect("UTF-8").lines() {
         match serde_json::from_str(line).expect("a line of inspect") {
@@ -33,5 +34,6 @@ fn inspect(cluster: &Cluster, at: usize) -> Disk {
             }
         }
     }
+
     disk
 }

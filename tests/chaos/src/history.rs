@@ -249,6 +249,7 @@ mod tests {
             persistent: false,
             session_present: None,
         };
+
         let line = serde_json::to_string(&operation).unwrap();
         assert_eq!(
             line,

@@ -39,6 +39,7 @@ pub(crate) fn hold(shared: &Shared, worker: usize, mut random: StdRng) {
     let steady = worker >= HOLDERS - STEADY;
     let mut connects = 0;
     let mut generation = 0;
+
     let mut uses = 0;
     let mut held: Option<Held> = None;
     let mut settled = false;
@@ -50,6 +51,7 @@ pub(crate) fn hold(shared: &Shared, worker: usize, mut random: StdRng) {
             }
             return;
         }
+
         let key = shared.keys()[slot(worker)].0.clone();
         let anywhere = shared.random_node(&mut random);
         let node = if steady && connects == 0 { shared.home(worker) } else { anywhere };
@@ -60,25 +62,30 @@ pub(crate) fn hold(shared: &Shared, worker: usize, mut random: StdRng) {
             } else if stays && !settled {
                 held = holder.connect(&key, node, random.random());
             }
+
             if !settled && (held.is_some() || !stays) {
                 settled = true;
                 shared.settled.fetch_add(1, Ordering::SeqCst);
             }
+
             wait(PING_EVERY);
             continue;
         }
+
         let Some(present) = held.take() else {
             if slot(worker) == worker && uses >= random.random_range(3..7) {
                 uses = 0;
                 generation = next_key(shared, worker, generation);
                 continue;
             }
+
             uses += 1;
             connects += 1;
             held = holder.connect(&key, node, random.random());
             wait(PING_EVERY);
             continue;
         };
+
         let for_how_long = Duration::from_millis(if steady { 60_000 } else { random.random_range(100..1_500) });
         let until = Instant::now() + for_how_long;
         let mut present = Some(present);
@@ -87,11 +94,13 @@ pub(crate) fn hold(shared: &Shared, worker: usize, mut random: StdRng) {
             present = holder.keep(now);
             wait(PING_EVERY);
         }
+
         let Some(present) = present else { continue };
         if shared.phase() != RUN {
             held = Some(present);
             continue;
         }
+
         held = match random.random_range(0..3) {
             0 => holder.end(present, Op::Disconnect),
             1 => holder.end(present, Op::Drop),
@@ -126,11 +135,13 @@ impl Holder<'_> {
         let start = now();
         let mut line = self.shared.line(self.worker, Op::Connect, key, node, start);
         line.persistent = !connect.clean;
+
         let address = self.shared.nodes[node].1.mqtt;
         let opened = match self.shared.uses_quic {
             true => Connection::open_quic(address, connect.version, &SERVER_CERTIFICATE.1, None),
             false => Connection::open(address, connect.version),
         };
+
         let mut connection = match opened {
             Ok(connection) => connection,
             Err(error) => {
@@ -141,8 +152,10 @@ impl Holder<'_> {
                 return None;
             }
         };
+
         let number = self.shared.connections.fetch_add(1, Ordering::SeqCst);
         line.connection = Some(number);
+
         let sent = connection.send(&connect.keep_alive(KEEP_ALIVE_S).bytes());
         let arrival = sent.map(|()| connection.next(CONNACK_WITHIN));
         match arrival {
@@ -158,8 +171,10 @@ impl Holder<'_> {
                     line.outcome = Outcome::Refused;
                     line.end_ns = Some(now());
                 }
+
                 line.reason = Some(format!("{other:?}"));
                 self.shared.recorder.operation(line);
+
                 let mut end = self.shared.line(self.worker, Op::Drop, key, node, now());
                 drop(connection);
                 end.connection = Some(number);
@@ -185,6 +200,7 @@ impl Holder<'_> {
         if held.connection.send(&[0xc0, 0]).is_err() {
             return Life::Over;
         }
+
         // Waits however long it takes: the next answer must not be taken for that of a later ping.
         loop {
             match held.connection.next(PINGRESP_WITHIN) {
@@ -221,8 +237,10 @@ impl Holder<'_> {
         if op == Op::Disconnect {
             drop(held.connection.send(&[0xe0, 0]));
         }
+
         let Held { connection, number, node, key, alive } = held;
         drop(connection);
+
         let mut line = self.shared.line(self.worker, op, &key, node, alive);
         line.end_ns = Some(self.shared.recorder.now());
         line.outcome = Outcome::Ok;
@@ -235,6 +253,7 @@ impl Holder<'_> {
         let mut held = self.keep(held)?;
         let key = held.key.clone();
         let Some(new) = self.connect(&key, node, newer) else { return Some(held) };
+
         let began = Instant::now();
         while began.elapsed() < DISPLACED_CLOSES_WITHIN && self.shared.phase() != FINISH {
             held = match self.keep(held) {
@@ -242,6 +261,7 @@ impl Holder<'_> {
                 None => return Some(new),
             };
         }
+
         drop(self.end(held, Op::Drop));
         Some(new)
     }

@@ -65,6 +65,7 @@ struct Expiries {
 impl Expiries {
     fn set(cluster: &Cluster, node: usize) -> Expiries {
         subscribe_and_leave(cluster, node, &session("will-reader", LONG_EXPIRY_S), "wills/#");
+
         let stay = |id: String, expiry_s| connect(cluster, node, &session(&id, expiry_s)).0;
         let mut leaving = Vec::new();
         for n in 0..DEVICES {
@@ -73,15 +74,18 @@ impl Expiries {
             leaving.push(connect(cluster, node, &dying.will_properties(&interval(WILL_DELAY, EXPIRY_S))).0);
             leaving.extend([stay(format!("punctual-{n}"), EXPIRY_S), stay(format!("overdue-{n}"), EXPIRY_S)]);
         }
+
         let (mut publisher, _) = connect(cluster, node, &user_connect(Version::V5, "aging-publisher"));
         let start = Instant::now();
         drop(leaving);
+
         for n in 0..DEVICES {
             let message = Publish::new(&format!("aging/{n}"), "x").at(1, 1).retained();
             let message = message.with(&interval(MESSAGE_EXPIRY, LONG_EXPIRY_S));
             publisher.send(&message.bytes(Version::V5)).expect("the message is sent");
             assert_eq!(next_packet(&mut publisher, "a PUBACK").acknowledgement(), Some((1, 0)));
         }
+
         publisher.disconnect().expect("the publisher leaves");
         Expiries { began: start..Instant::now() }
     }
@@ -94,13 +98,16 @@ impl Expiries {
             assert!(is_present || elapsed >= EXPIRY, "session punctual-{n} expired after {elapsed:?} of {EXPIRY:?}");
         }
         self.assert_wills_on_time(&mut will_reader);
+
         last((EXPIRY + LATE_MAX).saturating_sub(self.began.end.elapsed()));
         for n in 0..DEVICES {
             let elapsed = self.began.end.elapsed();
             let (_, is_present) = connect(cluster, node, &session(&format!("overdue-{n}"), EXPIRY_S));
             assert!(!is_present, "session overdue-{n} was resumed after {elapsed:?} of {EXPIRY:?}");
+
             let (mut reader, _) = connect(cluster, node, &session(&format!("reader-{n}"), LONG_EXPIRY_S));
             self.assert_age(elapsed, &next_packet(&mut reader, "a queued message"));
+
             let (mut newcomer, _) = connect(cluster, node, &user_connect(Version::V5, "retained-reader"));
             let early = newcomer.subscribe_at(&format!("aging/{n}"), 1).expect("a SUBACK").pop();
             self.assert_age(elapsed, &early.unwrap_or_else(|| next_packet(&mut newcomer, "a retained message")));
@@ -116,6 +123,7 @@ impl Expiries {
                     panic!("{count} of {DEVICES} wills after {:?} of {EXPIRY:?}: {other:?}", self.began.end.elapsed())
                 }
             }
+
             let elapsed = self.began.start.elapsed();
             assert!(elapsed >= EXPIRY, "a will fired after {elapsed:?} of {EXPIRY:?}");
         }

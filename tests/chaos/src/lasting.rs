@@ -39,6 +39,7 @@ pub(crate) fn strike(fault: LastingFault, cluster: &mut Cluster, target: usize, 
         backlog.queue(cluster, healthy, messages, LARGE_BYTES);
         last(DURATION.saturating_sub(began.elapsed()));
     };
+
     match fault {
         LastingFault::DiskFull => {
             cluster.disks[target].fill();

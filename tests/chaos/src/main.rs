@@ -120,6 +120,7 @@ fn main() -> ExitCode {
         println!("{}", serde_json::to_string(&Judged { anomalies, unknown, operations }).expect("JSON"));
         return ExitCode::SUCCESS;
     }
+
     if let Some(Part::Delay { mean_ms, jitter_ms }) = arguments.command {
         #[cfg(target_os = "linux")]
         let result = rollcall_test_chaos::delay::hold_back(mean_ms, jitter_ms);
@@ -133,33 +134,40 @@ fn main() -> ExitCode {
             }
         };
     }
+
     if arguments.without_mutants {
         let without = !has_mutants();
         println!("chaos: the program has {} mutants", if without { "no" } else { "still" });
         return if without { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
+
     if let Some(missing) = missing_tools() {
         eprintln!("chaos: this needs root and {missing}; on Debian: apt-get install {PACKAGES}");
         return ExitCode::from(2);
     }
+
     if let Some(Part::Transports { loss }) = arguments.command {
         rollcall_test_chaos::transports::compare(loss);
         return ExitCode::SUCCESS;
     }
+
     let began = Instant::now();
     let stamp = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |time| time.as_secs());
     let seed = arguments.seed.unwrap_or(stamp);
     let folder = binary::workspace_root().join(format!("target/chaos/{stamp}-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("the folder of the run");
     println!("chaos: seed {seed}, histories in {}", folder.display());
+
     if arguments.mutants {
         return mutants(seed, &folder);
     }
+
     let cells = chosen(&arguments);
     if cells.is_empty() {
         eprintln!("chaos: no cell of that name; there are {}", names(&CELLS));
         return ExitCode::from(2);
     }
+
     let per_second_min = if arguments.short { OPERATIONS_PER_SECOND_MIN_SHORT } else { OPERATIONS_PER_SECOND_MIN };
     let mut reports = Vec::new();
     for round in 0.. {
@@ -170,6 +178,7 @@ fn main() -> ExitCode {
             break;
         }
     }
+
     if summarize(&reports, &folder, began) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -193,6 +202,7 @@ fn one(cell: &Cell, nodes: usize, seed: u64, folder: &Path, began: Instant, per_
     history::append(&own, &operations).expect("the history");
     history::append(&folder.join("history.jsonl"), &operations).expect("the history");
     history::append(&folder.join("faults.jsonl"), &faults).expect("the faults");
+
     match judged(&own) {
         Some(judged) => {
             report.anomalies.extend(judged.anomalies);
@@ -200,6 +210,7 @@ fn one(cell: &Cell, nodes: usize, seed: u64, folder: &Path, began: Instant, per_
         }
         None => report.unknown.push("all: the judge took too long".to_owned()),
     }
+
     std::fs::remove_file(&own).expect("the history of the cell is in the whole one");
     let verdict = if clean(&report) { "ok" } else { "FAILED" };
     println!(
@@ -214,15 +225,19 @@ fn one(cell: &Cell, nodes: usize, seed: u64, folder: &Path, began: Instant, per_
         shown(report.online_after_death_ms),
         shown(report.heal_to_ready_ms)
     );
+
     for anomaly in report.anomalies.iter().take(8) {
         println!("  {:?} {} {}: {}", anomaly.invariant, anomaly.check, anomaly.key, anomaly.what);
     }
+
     if report.void {
         println!("  void: before the fault, {per_second_min} answered operations a second are wanted at least");
     }
+
     if !report.unknown.is_empty() {
         println!("  no verdict on {:?}", report.unknown);
     }
+
     report
 }
 
@@ -252,6 +267,7 @@ fn judged(history: &Path) -> Option<Judged> {
             }
         }
     };
+
     let text = std::fs::read(&output).ok()?;
     drop(std::fs::remove_file(&output));
     status.success().then(|| serde_json::from_slice(&text).ok())?
@@ -262,6 +278,7 @@ fn summarize(reports: &[Report], folder: &Path, began: Instant) -> bool {
     for anomaly in reports.iter().flat_map(|report| &report.anomalies) {
         *anomalies.entry(anomaly.invariant).or_insert(0) += 1;
     }
+
     let summary = Summary {
         cells: reports,
         operations: reports.iter().map(|report| report.answered).sum(),
@@ -270,6 +287,7 @@ fn summarize(reports: &[Report], folder: &Path, began: Instant) -> bool {
         void_cells: reports.iter().filter(|report| report.void).count(),
         seconds: began.elapsed().as_secs(),
     };
+
     let text = serde_json::to_string_pretty(&summary).expect("JSON");
     std::fs::write(folder.join("summary.json"), text).expect("the summary");
     println!(
@@ -282,6 +300,7 @@ fn summarize(reports: &[Report], folder: &Path, began: Instant) -> bool {
         summary.seconds,
         folder.join("summary.json").display()
     );
+
     reports.iter().all(clean)
 }
 
@@ -310,12 +329,14 @@ fn mutants(seed: u64, folder: &Path) -> ExitCode {
         eprintln!("chaos: the program has no mutants; `cargo xtask chaos --mutants` builds one that has");
         return ExitCode::FAILURE;
     }
+
     let passes = |mutant: Option<&str>, cell: &str| {
         let mut command = Command::new(&this);
         command.args(["--cells", cell, "--seed", &seed.to_string()]);
         if let Some(mutant) = mutant {
             command.env(MUTANT_VARIABLE, mutant);
         }
+
         // 1 is for anomalies; anything else says that the cells did not run.
         match command.status().ok()?.code()? {
             0 => Some(true),
@@ -323,14 +344,17 @@ fn mutants(seed: u64, folder: &Path) -> ExitCode {
             _ => None,
         }
     };
+
     let mut cells: Vec<&str> = MUTANTS.iter().map(|(_, cell)| *cell).collect();
     cells.sort_unstable();
     cells.dedup();
+
     for cell in cells {
         let passed = passes(None, cell) == Some(true);
         println!("chaos: no mutant, {cell}: {}", if passed { "passed" } else { "FAILED" });
         good &= passed;
     }
+
     for (mutant, cell) in MUTANTS {
         let began = Instant::now();
         let caught = passes(Some(mutant), cell) == Some(false) && began.elapsed() <= CAUGHT_WITHIN;
@@ -338,6 +362,7 @@ fn mutants(seed: u64, folder: &Path) -> ExitCode {
         println!("chaos: mutant {mutant}, {cell}: {word} in {:.0} s", began.elapsed().as_secs_f32());
         good &= caught;
     }
+
     let survived = passes(None, CRASH_POINTS.name) == Some(true);
     println!("chaos: no mutant, {}: {}", CRASH_POINTS.name, if survived { "passed" } else { "FAILED" });
     good &= survived;

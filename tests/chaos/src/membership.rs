@@ -17,15 +17,18 @@ pub fn grow_and_shrink(cluster: &mut Cluster, target: usize) {
         let place = cluster.add_node(name);
         cluster.wait_node_ready(place);
     }
+
     cluster.nodes[target].kill();
     cluster.nodes[target].start();
     cluster.wait_node_ready(target);
+
     let asked = (target + 1) % members;
     for (place, name) in (members..).zip(&guests) {
         leave(cluster, asked, name);
         let ended = cluster.nodes[place].ended(MOVES_WITHIN);
         assert!(ended.success(), "a node that has left ends with success: {ended}");
     }
+
     cluster.nodes.truncate(members);
 }
 

@@ -54,6 +54,7 @@ fn publish_to(audience: Audience, shared: &Shared, worker: usize, mut random: St
         if shared.phase() != RUN {
             return;
         }
+
         let key = client_id(shared, 'p', worker, generation);
         let node = shared.random_node(&mut random);
         match holder.connect(&key, node, random.random()) {
@@ -70,6 +71,7 @@ pub(crate) fn listen(shared: &Shared, worker: usize, mut random: StdRng) {
         if shared.phase() == FINISH {
             return;
         }
+
         let key = client_id(shared, 'l', worker, generation);
         match holder.connect(&key, shared.home(worker), random.random()) {
             Some(held) => hear(&holder, held, LISTENING, None, None),
@@ -86,6 +88,7 @@ pub(crate) fn serve(shared: &Shared, worker: usize, mut random: StdRng) {
         if shared.phase() == FINISH {
             return;
         }
+
         let key = client_id(shared, 'm', worker, generation);
         match holder.connect(&key, shared.home(worker), random.random()) {
             Some(held) => {
@@ -137,12 +140,14 @@ impl Publisher<'_> {
             if phase == FINISH || (phase == SETTLE && self.under_way.is_empty()) {
                 break false;
             }
+
             if pinged.elapsed() >= PING_AFTER {
                 pinged = Instant::now();
                 if self.held.connection.send(&[0xc0, 0]).is_err() {
                     break true;
                 }
             }
+
             if phase == RUN && self.under_way.len() < UNDER_WAY_MAX && published.elapsed() >= PUBLISH_EVERY {
                 published = Instant::now();
                 number += 1;
@@ -150,6 +155,7 @@ impl Publisher<'_> {
                     break true;
                 }
             }
+
             match self.held.connection.next(LOOK) {
                 Arrival::Packet(packet) if packet.kind() == kind::DISCONNECT => break true,
                 Arrival::Packet(packet) => {
@@ -165,9 +171,11 @@ impl Publisher<'_> {
                 Arrival::Silence => {}
             }
         };
+
         for line in self.under_way.into_values() {
             shared.recorder.operation(line);
         }
+
         if over {
             self.holder.over(&self.held, "closed by the broker");
         } else {
@@ -183,6 +191,7 @@ impl Publisher<'_> {
         line.message = Some(MessageLine { publisher: self.held.key.clone(), number: u64::from(number), qos: self.qos });
         line.device = self.audience.device(shared, number.into());
         self.under_way.insert(number, line);
+
         let topic = self.audience.topic(shared, &self.held.key, number);
         self.held.connection.send_publish(&topic, number.to_string().as_bytes(), self.qos, number).is_ok()
     }
@@ -192,9 +201,11 @@ impl Publisher<'_> {
         self.held.alive = self.held.alive.max(line.start_ns);
         line.end_ns = Some(self.holder.shared.recorder.now());
         line.outcome = if code < 0x80 { Outcome::Ok } else { Outcome::Refused };
+
         if code >= 0x80 {
             line.reason = Some(format!("{code:#04x}"));
         }
+
         self.holder.shared.recorder.operation(line);
     }
 }
@@ -208,6 +219,7 @@ fn hear(holder: &Holder<'_>, mut held: Held, audience: Audience, group: Option<&
     let mut line = audience.describe(line, None);
     line.connection = Some(held.number);
     line.group = group.map(str::to_owned);
+
     let subscribed = held.connection.subscribe_at(&filter, 2);
     match subscribed {
         Ok(before) => {
@@ -223,6 +235,7 @@ fn hear(holder: &Holder<'_>, mut held: Held, audience: Audience, group: Option<&
             return;
         }
     }
+
     let mut asked: Option<Nanos> = None;
     let mut pinged = Instant::now();
     let mut finishing: Option<Instant> = None;
@@ -232,6 +245,7 @@ fn hear(holder: &Holder<'_>, mut held: Held, audience: Audience, group: Option<&
             holder.close(held, Op::Drop);
             return;
         }
+
         if shared.phase() == FINISH {
             let since = *finishing.get_or_insert_with(Instant::now);
             if (last_ping_sent && asked.is_none()) || since.elapsed() > LAST_PING_WITHIN {
@@ -239,6 +253,7 @@ fn hear(holder: &Holder<'_>, mut held: Held, audience: Audience, group: Option<&
                 return;
             }
         }
+
         // One at a time: the next answer must not be taken for that of a later ping.
         if asked.is_none() && (finishing.is_some() || pinged.elapsed() >= PING_AFTER) {
             asked = Some(shared.recorder.now());
@@ -248,6 +263,7 @@ fn hear(holder: &Holder<'_>, mut held: Held, audience: Audience, group: Option<&
                 break;
             }
         }
+
         match held.connection.next(LOOK) {
             Arrival::Packet(packet) if packet.kind() == kind::PINGRESP => {
                 held.alive = held.alive.max(asked.take().unwrap_or(0));
@@ -263,12 +279,14 @@ fn hear(holder: &Holder<'_>, mut held: Held, audience: Audience, group: Option<&
             Arrival::Silence => {}
         }
     }
+
     holder.over(&held, "closed by the broker");
 }
 
 /// Writes a message down, if the packet is one.
 fn received(holder: &Holder<'_>, held: &Held, audience: Audience, group: Option<&str>, packet: &Packet) {
     let Some(message) = packet.delivered(held.connection.version()) else { return };
+
     let shared = holder.shared;
     let mut line = shared.line(holder.worker, Op::Receive, &held.key, held.node, shared.recorder.now());
     line.end_ns = Some(line.start_ns);

@@ -93,6 +93,7 @@ fn hold_back_on(link: &str, network: &Network, node: usize, mean_ms: u64, jitter
     command.args(["netns", "exec", &network.namespace(node)]).arg(this);
     command.args(["delay", &mean_ms.to_string(), &jitter_ms.to_string()]).stdin(Stdio::null());
     let process = HoldingBack(command.spawn().expect("the delaying process starts"));
+
     // Where nobody takes the packets yet, they pass. nft has no queue in every kernel.
     iptables(network, node, "-A", link).expect("iptables works as root");
     process

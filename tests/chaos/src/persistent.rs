@@ -59,6 +59,7 @@ fn publish_to(audience: Audience, interval: Duration, shared: &Shared, worker: u
         unacknowledged: BTreeMap::new(),
         uncompleted: BTreeSet::new(),
     };
+
     live(&Holder { shared, worker }, &mut publisher, false, random);
     publisher.unacknowledged.into_values().for_each(|line| shared.recorder.operation(line));
 }
@@ -105,6 +106,7 @@ fn live_as(
                 Err(reason) => holder.over(&held, &reason),
             }
         }
+
         node = shared.random_node(&mut random);
         wait(CONNECT_AGAIN_AFTER);
     }
@@ -118,6 +120,7 @@ fn converse(
     leaves: Option<Instant>,
 ) -> Result<(), String> {
     session.resume(holder, held)?;
+
     let mut pinged = Instant::now();
     let mut heard = Instant::now();
     loop {
@@ -126,10 +129,12 @@ fn converse(
         if phase == FINISH || is_time || heard.elapsed() > SILENCE_MAX {
             return Ok(());
         }
+
         if pinged.elapsed() >= PING_EVERY {
             pinged = Instant::now();
             held.connection.send(&packet(0xc0, &[]))?;
         }
+
         match held.connection.next(LOOK) {
             Arrival::Packet(packet) if packet.kind() != kind::DISCONNECT => {
                 heard = Instant::now();
@@ -192,16 +197,19 @@ impl Session for Publisher {
                 ended(holder, line, code);
             }
         }
+
         let has_room = self.unacknowledged.len() + self.uncompleted.len() < UNDER_WAY_MAX;
         if holder.shared.phase() == RUN && has_room && self.published.elapsed() >= self.interval {
             self.number = self.number + 1;
             self.published = Instant::now();
+
             let message = MessageLine { publisher: held.key.clone(), number: self.number.into(), qos: self.qos };
             let device = self.audience.device(holder.shared, self.number.into());
             let line = Operation { device, message: Some(message), ..begun(holder, held, Op::Publish) };
             self.unacknowledged.insert(self.number, line);
             self.send(holder.shared, held, self.number, false)?;
         }
+
         Ok(())
     }
 }
@@ -242,6 +250,7 @@ impl Session for Subscriber {
         {
             ended(holder, self.audience.describe(begun(holder, held, Op::Receive), Some(&message)), 0);
         }
+
         Ok(())
     }
 }

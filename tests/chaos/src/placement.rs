@@ -46,10 +46,12 @@ impl Placement {
             let body: Value = serde_json::from_str(&admin::call(cluster, 0, "GET", name, "")).expect("JSON");
             body[name].as_array().expect("a list").clone()
         });
+
         let index_of = |id: &Value| {
             let member = members.iter().find(|member| member["id"] == *id).expect("a member");
             cluster.nodes.iter().position(|node| member["name"] == node.name).expect("a node of the cell")
         };
+
         let replicas = partitions.iter().map(|partition| partition["replicas"].as_array().expect("a list"));
         Placement {
             nodes: cluster.nodes.len(),
@@ -67,6 +69,7 @@ impl Placement {
             Target::InboxFollower => self.neighbours(self.inbox_leader(cluster))[..REPLICAS - 1].to_vec(),
             Target::PartitionLeader => self.replicas.iter().map(|replicas| replicas[0]).collect(),
         };
+
         candidates[random.random_range(0..candidates.len())]
     }
 

@@ -24,6 +24,7 @@ pub(crate) fn leave(shared: &Shared, worker: usize, _: StdRng) {
         let key = format!("{}-leaver-{home}-{number}", shared.cell);
         (holder.connect(&key, home, true), key, LEAVE_INTERVAL * number)
     };
+
     let mut devices: VecDeque<_> = (1..=LEAVERS).map(connect).collect();
     let mut others = (0..nodes).filter(|node| *node != home).cycle();
     while shared.phase() == RUN
@@ -40,9 +41,11 @@ pub(crate) fn leave(shared: &Shared, worker: usize, _: StdRng) {
                 None
             }
         };
+
         devices.push_back((held, key, leaves_after));
         wait(PING_EVERY);
     }
+
     devices.into_iter().filter_map(|(held, ..)| held).for_each(|held| holder.close(held, Op::Disconnect));
 }
 
@@ -63,6 +66,7 @@ pub(crate) fn probe(shared: &Shared, worker: usize, _: StdRng) {
                 result
             }
         };
+
         served += u32::from(result.is_ok());
         let outcome = if result.is_ok() { Outcome::Ok } else { Outcome::Refused };
         let end_ns = Some(shared.recorder.now());

@@ -35,6 +35,7 @@ impl Shared {
                     br#"{"online":false}"# => Some(false),
                     other => panic!("not the bytes promised: {other:?}"),
                 };
+
                 line.epoch = number("rollcall-epoch");
                 line.index = number("rollcall-index");
                 line.partition = number("rollcall-partition").and_then(|number| u32::try_from(number).ok());
@@ -46,6 +47,7 @@ impl Shared {
             }
             Err(error) => line.reason = Some(error),
         }
+
         let answered = line.outcome == Outcome::Ok;
         self.recorder.operation(line);
         answered
@@ -60,12 +62,14 @@ impl Shared {
         let body = serde_json::json!({ "client_ids": keys }).to_string();
         let to = self.http_of(node);
         let response = post_json_within(to, "/client-ids/status", &headers, &body, ANSWER_WITHIN);
+
         let end = self.recorder.now();
         let answers = response.as_ref().ok().filter(|response| response.status == 200).map(|response| {
             let Answers { results } = serde_json::from_slice(&response.body).expect("an answer of the form promised");
             assert!(results.iter().map(|answer| &answer.client_id).eq(keys), "not what was asked: {results:?}");
             results
         });
+
         for (place, key) in keys.iter().enumerate() {
             let mut line = self.line(worker, Op::Status, key, node, start);
             line.end_ns = response.is_ok().then_some(end);
@@ -84,8 +88,10 @@ impl Shared {
                 }
                 (None, Err(error)) => line.reason = Some(error.clone()),
             }
+
             self.recorder.operation(line);
         }
+
         answers.is_some()
     }
 }
@@ -114,12 +120,14 @@ pub(crate) fn read(shared: &Shared, worker: usize, mut random: StdRng) {
         let keys: Vec<String> = places.into_iter().filter_map(|place| shared.key_to_ask(place)).collect();
         let nodes = shared.node_count();
         let first = shared.random_node(&mut random);
+
         // Bounded by the number of nodes; the next turn tries again.
         let _answered = (0..nodes).map(|step| (first + step) % nodes).any(|node| match &*keys {
             [] => true,
             [key] => shared.ask(worker, key, node),
             keys => shared.ask_together(worker, keys, node),
         });
+
         deadline::pause();
     }
 }

@@ -114,25 +114,31 @@ pub fn run(
             Options { messages_per_second: 0, ..Options::alone("measures recovery times") }
         }
     };
+
     let nodes = cell.nodes(nodes);
     let options = Options { nodes, partitions: cell.partitions(nodes), ..options };
     let recorder = Arc::new(Recorder::new(began));
     let mut ready_ms = None;
+
     let mut disks = BTreeMap::new();
     let whole = catch_unwind(AssertUnwindSafe(|| {
         disks = course(cell, seed, &options, &recorder, &mut ready_ms, logs);
     }));
+
     let (operations, faults) = recorder.taken();
     let mut report = measured(cell, seed, &operations, &faults);
     report.void = report.per_second_before < per_second_min;
     report.heal_to_ready_ms = ready_ms;
     report.anomalies = check::all(&operations, &faults, bounds(&options));
+
     if whole.is_ok() {
         report.anomalies.extend(check::logged::check(&operations, &disks));
     }
+
     if let Err(panic) = whole {
         let what = panic.downcast_ref::<String>().cloned();
         let what = what.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default();
+
         // First, since only the first anomalies are printed and the others may follow from this one.
         report.anomalies.insert(
             0,
@@ -144,6 +150,7 @@ pub fn run(
             },
         );
     }
+
     (operations, faults, report)
 }
 
@@ -162,11 +169,13 @@ fn course(
         Ground::Disks => Cluster::on_disks(options.clone()),
         Ground::Loopback => Cluster::start(options.clone()),
     };
+
     let is_scaled_out = options.nodes > REPLICAS;
     let placement = Placement::read(&cluster);
     let mut backlog = cell.backlog(&cluster);
     let sink = (cell.setting == Setting::Sink).then(|| SinkTraffic::start(&cluster));
     let target = cell.prepare(&mut cluster, &placement, &mut random);
+
     let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), node.addresses)).collect();
     let workload = Workload::start(cell, recorder, nodes, placement.homes(target), seed);
     let course = catch_unwind(AssertUnwindSafe(|| {
@@ -175,26 +184,31 @@ fn course(
             let led = cluster.led_by(target).unwrap_or_default().join(" ");
             println!("chaos: {:20} the target {} leads: {led}", cell.name, cluster.nodes[target].name);
         }
+
         let lacks_patterns = is_scaled_out && !devices::uses_pattern_routes(&cluster);
         workload.fault_begins();
         cell.strike(&mut cluster, &placement, target, recorder, backlog.as_mut());
+
         let (_, took) = deadline::timed("all nodes are ready", READY_WITHIN, || all_ready(&mut cluster));
         *ready_ms = Some(millis(took));
         last(AFTER);
         rest(cell, options, &workload, recorder, cluster.nodes.len());
         assert!(!lacks_patterns, "no message used a pattern route before the fault");
     }));
+
     workload.finish();
     let deliver = AssertUnwindSafe(|| {
         backlog.iter().for_each(|backlog| backlog.assert_delivered(&cluster));
         sink.into_iter().for_each(|sink| sink.assert_delivered(&cluster));
     });
+
     let course = course.and_then(|()| catch_unwind(deliver));
     let disks = catch_unwind(AssertUnwindSafe(|| disks::read(&mut cluster)));
     for node in &cluster.nodes {
         // Kept beside the history; only a reader misses a log that cannot be copied.
         drop(std::fs::copy(node.log(), logs.join(format!("{}-{seed}-{}.log", cell.name, node.name))));
     }
+
     cell.clean_up(&cluster, target);
     match course.and(disks) {
         Ok(disks) => {
@@ -214,11 +228,13 @@ fn all_ready(cluster: &mut Cluster) -> Result<(), String> {
         if !node.is_running() {
             return Err(format!("{} has ended", node.name));
         }
+
         let ready = rollcall_test_cluster::http::request(node.addresses.admin, "GET", "/readyz", &[])?;
         if ready.status != 200 {
             return Err(format!("{}: {}", node.name, ready.text()));
         }
     }
+
     Ok(())
 }
 
@@ -226,6 +242,7 @@ fn all_ready(cluster: &mut Cluster) -> Result<(), String> {
 fn rest(cell: &Cell, options: &Options, workload: &Workload, recorder: &Recorder, nodes: usize) {
     workload.settle(REST_WITHIN);
     last(Duration::from_nanos(bounds(options).ghost_ns));
+
     let from_ns = recorder.now();
     let asker = HOLDERS + READERS;
     for key in workload.keys() {
@@ -236,6 +253,7 @@ fn rest(cell: &Cell, options: &Options, workload: &Workload, recorder: &Recorder
             }
         }
     }
+
     recorder.fault(Fault {
         cell: cell.name.to_owned(),
         fault: QUIET.to_owned(),
@@ -252,16 +270,19 @@ fn measured(cell: &Cell, seed: u64, operations: &[Operation], faults: &[Fault]) 
     let apart = |op: Op| matches!(op, Op::HoldEnd | Op::Subscribe | Op::Publish | Op::Receive | Op::Probe);
     let answered = |line: &&Operation| line.outcome == Outcome::Ok && !apart(line.op);
     let fault = faults.iter().find(|fault| fault.fault != QUIET);
+
     let start = operations.first().map_or(0, |line| line.start_ns);
     let from = fault.map_or(Nanos::MAX, |fault| fault.from_ns);
     let before = operations.iter().filter(answered).filter(|line| line.end_ns.is_some_and(|end| end < from)).count();
     let seconds = if fault.is_some() { (from - start) / 1_000_000_000 } else { 1 };
     let per_second_before = before as u64 / seconds.max(1);
+
     let first_after = |op: Op| {
         let fault = fault?;
         let lines = operations.iter().filter(answered).filter(|line| line.op == op && line.start_ns >= fault.from_ns);
         Some((lines.filter_map(|line| line.end_ns).min()? - fault.from_ns) / 1_000_000)
     };
+
     Report {
         cell: cell.name.to_owned(),
         seed,
@@ -293,6 +314,7 @@ fn silence(operations: &[Operation], fault: &Fault) -> Option<u64> {
         .map(|answer| answer.end)
         .filter(|end| (fault.from_ns..until).contains(end))
         .collect();
+
     ends.push(fault.from_ns);
     ends.sort_unstable();
     ends.windows(2).map(|pair| (pair[1] - pair[0]) / 1_000_000).max()

@@ -33,23 +33,28 @@ impl SinkTraffic {
             IpAddr::V4(ip) if !ip.is_loopback() => [ip.octets()[0], ip.octets()[1], ip.octets()[2], HOST_BYTE].into(),
             loopback => loopback,
         });
+
         let mut requests = 0;
         target.respond_with(move |_| {
             requests += 1;
             Some(if requests % FAILURE_PERIOD == 0 { 503 } else { 200 })
         });
+
         let sink = format!(r#"{{"type": "http", "url": "{}"}}"#, target.url());
+
         // Through every node, so that the rule is in effect on all of them.
         for node in 0..nodes.len() {
             call(cluster, node, "PUT", "sinks/chaos", &sink);
             call(cluster, node, "PUT", "rules/chaos", r#"{"sql": "SELECT * FROM 'exported'", "sinks": ["chaos"]}"#);
         }
+
         let stop = Arc::new(AtomicBool::new(false));
         let spawn = |index| {
             let nodes = nodes.clone();
             let stop = stop.clone();
             thread::spawn(move || publish(index, &nodes, &stop))
         };
+
         SinkTraffic { publishers: (0..PUBLISHERS).map(spawn).collect(), target, stop }
     }
 
@@ -61,10 +66,12 @@ impl SinkTraffic {
             let status = call(cluster, 0, "GET", "sinks/chaos/status", "");
             if status.contains(r#""pending":0,"#) { Ok(()) } else { Err(status) }
         });
+
         let mut received: BTreeMap<usize, BTreeSet<u64>> = BTreeMap::new();
         for request in self.target.take_accepted() {
             let (index, number) = str::from_utf8(&request.body).unwrap().split_once(' ').unwrap();
             let index: usize = index.parse().unwrap();
+
             let number: u64 = number.parse().unwrap();
             let numbers = received.entry(index).or_default();
             let is_late = numbers.last() > Some(&number) && acknowledged[index].contains(&number);
@@ -73,6 +80,7 @@ impl SinkTraffic {
                 "the sink got message {number} of publisher {index} after a later one"
             );
         }
+
         for (index, numbers) in acknowledged.iter().enumerate() {
             let missing: Vec<_> = numbers.difference(received.entry(index).or_default()).take(10).collect();
             assert!(
@@ -105,5 +113,6 @@ fn publish(index: usize, nodes: &[SocketAddr], stop: &AtomicBool) -> BTreeSet<u6
             crate::cells::last(PUBLISH_INTERVAL);
         }
     }
+
     acknowledged
 }

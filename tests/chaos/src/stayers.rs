@@ -22,6 +22,7 @@ pub(crate) fn stay(shared: &Shared, worker: usize, _: StdRng) {
         wait(PING_EVERY);
         held = holder.keep(present);
     }
+
     let others = (0..shared.node_count()).filter(|node| *node != home).cycle();
     for (node, _) in others.zip(0..QUESTIONS_PER_KEY_MAX).take_while(|_| shared.phase() == RUN) {
         shared.ask(worker, &key, node);

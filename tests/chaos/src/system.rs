@@ -47,6 +47,7 @@ pub fn prepare(fault: SystemFault, cluster: &mut Cluster, target: usize) {
         SystemFault::ClockJump(_) => {
             let file = clock_file(cluster, target);
             std::fs::write(&file, "+0").expect("the clock file");
+
             let node = &mut cluster.nodes[target];
             node.set_variable("LD_PRELOAD", CLOCK_LIBRARY);
             node.set_variable("FAKETIME_DONT_FAKE_MONOTONIC", "1");
@@ -57,6 +58,7 @@ pub fn prepare(fault: SystemFault, cluster: &mut Cluster, target: usize) {
         SystemFault::DiskFull => {
             let data = cluster.data_dir(target);
             cluster.nodes[target].kill();
+
             let aside = data.with_extension("aside");
             std::fs::rename(&data, &aside).expect("the data moves aside");
             std::fs::create_dir(&data).expect("a mount point");
@@ -64,6 +66,7 @@ pub fn prepare(fault: SystemFault, cluster: &mut Cluster, target: usize) {
             run("cp", &["-a", &format!("{}/.", aside.display()), &text(&data)]).expect("the data comes back");
         }
     }
+
     cluster.start_all();
 }
 
@@ -135,14 +138,17 @@ pub fn limit_memory(cluster: &mut Cluster, target: usize, time: Duration) {
     } else {
         ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
     };
+
     let group = Path::new(root).join(format!("rollcall-chaos-{process}"));
     std::fs::create_dir(&group).expect("a control group");
     std::fs::write(group.join(limit), MEMORY_BYTES).expect("the limit");
     std::fs::write(group.join("cgroup.procs"), process.to_string()).expect("the node is in the group");
     last(time);
+
     let ended = !cluster.nodes[target].is_running();
     println!("chaos: the node under the limit {}", if ended { "was ended by the kernel" } else { "lives" });
     restart(cluster, target);
+
     // The killed process may still be on its way out of the group.
     until("the control group is empty", SOON, || std::fs::remove_dir(&group).map_err(|error| error.to_string()));
 }
@@ -185,6 +191,7 @@ pub fn replace_two_disks(cluster: &mut Cluster, targets: [usize; 2]) {
     for target in targets {
         stop(cluster, target);
         lose_disk(cluster, target);
+
         let admin = cluster.nodes[target].addresses.admin;
         until("the node with the new disk is ready", COPY_TIMEOUT, || {
             let ready = http::request(admin, "GET", "/readyz", &[])?;
@@ -211,12 +218,14 @@ fn inject(cluster: &Cluster, target: usize, what: &str) -> Child {
     let mut command = Command::new("strace");
     command.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fdatasync", "-e", &format!("inject={what}")]);
     command.args(["-p", &process]).stdin(Stdio::null()).stderr(Stdio::null());
+
     let tracer = command.spawn().expect("strace starts");
     until("the node is traced", SOON, || {
         let status = std::fs::read_to_string(format!("/proc/{process}/status")).map_err(|error| error.to_string())?;
         let traced = status.lines().any(|line| line.starts_with("TracerPid:") && !line.ends_with("\t0"));
         if traced { Ok(()) } else { Err("not yet".to_owned()) }
     });
+
     tracer
 }
 

@@ -32,10 +32,12 @@ pub fn compare(loss_percent: u32) {
     let network = cluster.network.as_ref().unwrap();
     let quic = cluster.nodes[0].addresses.mqtt;
     network.disable_segmentation_offload(0);
+
     let _delay = packets::hold_back_from_clients(network, 0, ROUND_TRIP_MS);
     if loss_percent > 0 {
         packets::lose_to_clients(network, 0, loss_percent);
     }
+
     println!("| transport | loss | connect, p50 and p99 | PUBACK, p50 and p99 | burst of 128 KiB, p50 | failures |");
     std::thread::scope(|scope| {
         let transports = [("TLS", SocketAddr::new(quic.ip(), TLS_PORT)), ("QUIC", quic)];
@@ -48,6 +50,7 @@ pub fn compare(loss_percent: u32) {
                 times.sort_unstable();
                 times.get(times.len() * percent / 100).map_or(0, |time| time.as_millis())
             };
+
             let both = |of: fn(&Samples) -> &Vec<Duration>| format!("{} and {} ms", ms(of, 50), ms(of, 99));
             let connects = both(|one| &one.connects);
             let publishes = both(|one| &one.publishes);
@@ -73,16 +76,19 @@ fn session(id: &str, to: SocketAddr, with_burst: bool, samples: &mut Samples) ->
     let mut connection = open(to, Version::V5, &SERVER_CERTIFICATE.1, None)?;
     connection.introduce(&user_connect(Version::V5, id)).map_err(|refused| format!("{refused:?}"))?;
     samples.connects.push(began.elapsed());
+
     for _ in 0..PUBLISHES_PER_CONNECT {
         let began = Instant::now();
         connection.publish_acknowledged("measured", &PAYLOAD, false)?;
         samples.publishes.push(began.elapsed());
     }
+
     if with_burst {
         let began = Instant::now();
         connection.send(&Publish::new("measured", PAYLOAD).bytes(Version::V5).repeat(BURST_MESSAGES))?;
         connection.ping()?;
         samples.bursts.push(began.elapsed());
     }
+
     Ok(())
 }

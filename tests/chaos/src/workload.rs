@@ -63,20 +63,24 @@ impl Workload {
             connections: AtomicU64::new(1),
             fault_began: OnceLock::new(),
         });
+
         let spawn = |worker: usize, body: Worker| {
             let shared = Arc::clone(&shared);
             let random = StdRng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(worker as u64));
             std::thread::spawn(move || body(&shared, worker, random))
         };
+
         let scaled_out = |count: usize| if shared.node_count() > REPLICAS { count } else { 0 };
         let contained = |count: usize| if cell.is_contained() { count } else { 0 };
         let populate = |node| spawn(node, |shared, node, _| devices::keep_residents(shared, node));
         let mut messengers: Vec<_> = (0..scaled_out(shared.node_count())).map(populate).collect();
+
         // A panic would leak these threads. Without residents, the cell fails later for its lack of pattern routes.
         let began = Instant::now();
         while shared.populated_nodes.load(Ordering::SeqCst) < messengers.len() && began.elapsed() < RESIDENTS_TIMEOUT {
             deadline::pause();
         }
+
         let holders = (0..HOLDERS).map(|worker| spawn(worker, hold)).collect();
         let readers = (HOLDERS..LAST_READER).map(|worker| spawn(worker, read)).collect();
         let roles: [(Worker, usize); 13] = [
@@ -94,6 +98,7 @@ impl Workload {
             (persistent::device, scaled_out(DEVICES)),
             (persistent::command, scaled_out(persistent::PUBLISHERS)),
         ];
+
         let bodies = roles.into_iter().flat_map(|(body, count)| std::iter::repeat_n(body, count));
         messengers.extend(bodies.zip(LAST_READER + 1..).map(|(body, worker)| spawn(worker, body)));
         Workload { shared, holders, readers, messengers }

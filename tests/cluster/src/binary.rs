@@ -39,6 +39,7 @@ fn beside_this_test() -> PathBuf {
         build(profile_dir);
         assert!(path.is_file(), "cargo built, but {} is not there", path.display());
     }
+
     warn_if_older_than_the_sources(&path);
     path
 }

@@ -47,12 +47,14 @@ impl Answer {
         if response.status != 200 {
             return Err(format!("{} {}", response.status, response.text()));
         }
+
         let number = |name: &str| response.header(name).and_then(|value| value.parse::<u64>().ok());
         let online = match response.body.as_slice() {
             br#"{"online":true}"# => true,
             br#"{"online":false}"# => false,
             other => return Err(format!("not the bytes promised: {}", String::from_utf8_lossy(other))),
         };
+
         Ok(Answer {
             online,
             epoch: number("rollcall-epoch"),
@@ -159,16 +161,19 @@ impl Cluster {
                 if ready.contains("await_restore") { Ok(()) } else { Err(ready) }
             });
         }
+
         cluster
     }
 
     fn prepared(mut options: Options, namespaces: bool, disks: bool) -> Self {
         last_panic::install_hook();
+
         // A process in a network namespace holds on to every file system that was mounted when it started, so that disks
         // could not lose their power: these run alone in any case.
         let is_alone = options.alone.is_some() || namespaces || disks;
         let turn = if is_alone { Turn::alone() } else { Turn::beside_others() };
         let folder = tempfile::tempdir().expect("a temporary folder");
+
         if options.quic {
             let (identity, _) = &*crate::mqtt::SERVER_CERTIFICATE;
             options.more.push_str("\n[[listeners.tls]]\n");
@@ -178,6 +183,7 @@ impl Cluster {
                 options.more.push_str(&format!("{key} = {path:?}\n"));
             }
         }
+
         let network = namespaces.then(|| Network::build(options.nodes));
         let addresses: Vec<Addresses> = (0..options.nodes).map(|node| addresses_of(node, network.as_ref())).collect();
         let seeds: Vec<SocketAddr> = addresses.iter().map(|own| own.mesh).collect();
@@ -190,13 +196,16 @@ impl Cluster {
             if disks {
                 mounted.push(Disk::mount(&mount));
             }
+
             let config = folder.path().join(format!("{name}.toml"));
             std::fs::write(&config, toml(&options, &name, &data_dir, &own, &seeds)).expect("the configuration");
+
             let mut node = Node::new(&name, own, &config, network.as_ref().map(|network| network.namespace(place)));
             node.set_program(options.program.as_deref());
             options.variables.iter().for_each(|(name, value)| node.set_variable(name, value));
             nodes.push(node);
         }
+
         Cluster { nodes, network, disks: mounted, options, folder, _turn: turn }
     }
 
@@ -217,10 +226,12 @@ impl Cluster {
         let own = addresses_of(place, self.network.as_ref());
         let seeds: Vec<SocketAddr> =
             self.nodes.iter().take(self.options.nodes).map(|node| node.addresses.mesh).collect();
+
         let own_data_dir = self.folder.path().join(format!("{name}.{place}"));
         let data_dir = data_dir.unwrap_or(&own_data_dir);
         let config = self.folder.path().join(format!("{name}.{place}.toml"));
         std::fs::write(&config, toml(&self.options, name, data_dir, &own, &seeds)).expect("the configuration");
+
         let namespace = self.network.as_ref().map(|network| network.namespace(place));
         let mut node = Node::new(name, own, &config, namespace);
         node.set_program(self.options.program.as_deref());
@@ -342,8 +353,10 @@ impl Cluster {
                     return Err(format!("{} says {answer:?}", self.nodes[*place].name));
                 }
             }
+
             Ok(())
         });
+
         took
     }
 
@@ -424,6 +437,7 @@ impl Drop for Cluster {
             }
             drop(stderr.write_all(last_panic::take_report().as_bytes()));
         }
+
         for node in &mut self.nodes {
             node.kill();
         }

@@ -122,6 +122,7 @@ pub fn toml(options: &Options, name: &str, data_dir: &Path, own: &Addresses, see
         format!("shared_strategy = \"{}\"", options.shared_strategy),
     ]
     .map(|lines| if options.server_defaults { String::new() } else { lines });
+
     let mut text = String::new();
     write!(
         text,
@@ -211,5 +212,6 @@ username = "{operator}"
         forbidden_password = FORBIDDEN_USER.1,
     )
     .expect("writing to a string");
+
     text
 }

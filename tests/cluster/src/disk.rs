@@ -61,12 +61,15 @@ impl Disk {
     /// Every write hangs while this runs, as during a backup with `fsfreeze`.
     pub fn frozen(&self, during: impl FnOnce()) {
         struct Thaw(String);
+
         impl Drop for Thaw {
             fn drop(&mut self) {
                 drop(run("fsfreeze", &["--unfreeze", &self.0]));
             }
         }
+
         run("fsfreeze", &["--freeze", &text(&self.mount)]).expect("the file system freezes");
+
         // Also after a panic: a process that waits for a frozen disk cannot be killed.
         let _thaw = Thaw(text(&self.mount));
         during();
@@ -127,22 +130,26 @@ mod tests {
         if !tools::available("a power cut", "root, loop devices, mkfs.ext4 and python3", tools::loop_disks()) {
             return;
         }
+
         let _turn = Turn::alone();
         let folder = tempfile::tempdir().unwrap();
         let mount = folder.path().join("disk");
         let disk = Disk::mount(&mount);
         let mut kept = File::create(mount.join("kept")).unwrap();
         kept.write_all(b"synced").unwrap();
+
         kept.sync_all().unwrap();
         File::open(&mount).unwrap().sync_all().unwrap();
         kept.write_all(b", and more that is not").unwrap();
         std::fs::write(mount.join("lost"), "never synced").unwrap();
         drop(kept);
+
         // A second mount keeps the stopped file system alive, as another mount namespace does.
         let second = tempfile::tempdir().unwrap();
         run("mount", &["--bind", &text(&mount), &text(second.path())]).unwrap();
         disk.cut_power();
         assert!(std::fs::write(mount.join("late"), "x").is_err(), "the disk is off");
+
         disk.restore_power();
         run("umount", &[&text(second.path())]).unwrap();
         std::fs::write(mount.join("later"), "x").expect("the disk is on");

@@ -50,17 +50,21 @@ impl EventStream {
         let sentence = |error: std::io::Error| format!("a stream of {to}: {error}");
         let mut stream = TcpStream::connect_timeout(&to, CONNECTED_WITHIN).map_err(sentence)?;
         stream.set_read_timeout(Some(SILENCE_MAX)).map_err(sentence)?;
+
         let last = last.map(|id| format!("Last-Event-ID: {id}\r\n")).unwrap_or_default();
         let head = format!(
             "GET /presence/events{query} HTTP/1.1\r\nHost: {to}\r\nAuthorization: {authorization}\r\n{last}\r\n"
         );
         stream.write_all(head.as_bytes()).map_err(sentence)?;
+
         let mut stream = BufReader::new(stream);
         let status = line_of(&mut stream).map_err(sentence)?;
         while line_of(&mut stream).map_err(sentence)?.len() > 2 {}
+
         if !status.starts_with("HTTP/1.1 200") {
             return Err(status.trim_end().to_owned());
         }
+
         Ok(EventStream { lines: BufReader::new(Chunks { stream, left: 0 }) })
     }
 
@@ -69,6 +73,7 @@ impl EventStream {
         let mut event = StreamEvent::default();
         loop {
             let line = line_of(&mut self.lines).ok()?;
+
             // A line that broke off says nothing.
             let line = line.strip_suffix('\n')?;
             match line.split_once(": ") {
@@ -104,16 +109,19 @@ impl Read for Chunks {
                 return Ok(0);
             }
         }
+
         let most = into.len().min(self.left);
         let read = self.stream.read(&mut into[..most])?;
         if read == 0 {
             return Err(std::io::ErrorKind::UnexpectedEof.into());
         }
+
         self.left -= read;
         if self.left == 0 {
             let mut end = [0; 2];
             self.stream.read_exact(&mut end)?;
         }
+
         Ok(read)
     }
 }

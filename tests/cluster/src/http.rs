@@ -128,9 +128,11 @@ pub fn request_tls(
     let sentence = |error: std::io::Error| format!("{to}: {error}");
     let tcp = TcpStream::connect_timeout(&to, ANSWER_WITHIN).map_err(sentence)?;
     tcp.set_read_timeout(Some(ANSWER_WITHIN)).map_err(sentence)?;
+
     let mut stream = tls::over(tcp, authority, identity)?;
     stream.write_all(&written("localhost", method, target, headers, Some(&[]))).map_err(sentence)?;
     let mut answer = Vec::new();
+
     // A server may close without a word of TLS; what came before it still counts.
     let _closed = stream.read_to_end(&mut answer);
     parse(&answer, method != "HEAD").ok_or_else(|| format!("{to} answered: {:?}", String::from_utf8_lossy(&answer)))
@@ -147,10 +149,12 @@ pub fn keep_alive_tls(
 ) -> Result<impl FnMut() -> Option<Response> + use<>, String> {
     let tcp = TcpStream::connect_timeout(&to, ANSWER_WITHIN).map_err(|error| error.to_string())?;
     tcp.set_read_timeout(Some(ANSWER_WITHIN)).map_err(|error| error.to_string())?;
+
     let mut stream = tls::over(tcp, authority, identity)?;
     let request = format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     Ok(move || {
         stream.write_all(request.as_bytes()).ok()?;
+
         let mut received = Vec::new();
         let mut buffer = [0; 4096];
         loop {
@@ -177,6 +181,7 @@ fn exchange_within(to: SocketAddr, bytes: &[u8], has_body: bool, within: Duratio
     stream.set_read_timeout(Some(within)).map_err(|e| fail("setting up", &e))?;
     stream.set_nodelay(true).map_err(|e| fail("setting up", &e))?;
     stream.write_all(bytes).map_err(|e| fail("writing to", &e))?;
+
     let mut answer = Vec::new();
     if let Err(error) = stream.read_to_end(&mut answer) {
         // A server that closes with unread bytes resets the connection; what came before it still counts.
@@ -184,6 +189,7 @@ fn exchange_within(to: SocketAddr, bytes: &[u8], has_body: bool, within: Duratio
             return Err(fail("reading from", &error));
         }
     }
+
     parse(&answer, has_body).ok_or_else(|| format!("{to} answered: {:?}", String::from_utf8_lossy(&answer)))
 }
 
@@ -210,11 +216,13 @@ fn parse(answer: &[u8], has_body: bool) -> Option<Response> {
     let lines = std::str::from_utf8(lines).ok()?;
     let fields = lines.lines().skip(1).filter_map(|line| line.split_once(':'));
     let headers = fields.map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned())).collect();
+
     let mut body = Vec::new();
     match head.body {
         BodyEnd::Chunked if has_body => _ = decode_chunks(rest, &mut body).ok()??,
         BodyEnd::Length(length) if has_body => body.extend(rest.get(..length)?),
         _ => body.extend(rest),
     }
+
     Some(Response { status: head.status, version: lines.split(' ').next()?.to_owned(), headers, body })
 }

@@ -38,6 +38,7 @@ impl HttpTarget {
             accepted: Vec::new(),
             json_body: String::new(),
         }));
+
         let shared = Arc::downgrade(&state);
         thread::spawn(move || {
             for stream in listener.incoming().flatten().take_while(|_| shared.strong_count() > 0) {
@@ -45,6 +46,7 @@ impl HttpTarget {
                 thread::spawn(move || serve(stream, &shared));
             }
         });
+
         HttpTarget { address, state: Some(state) }
     }
 
@@ -88,6 +90,7 @@ fn serve(mut stream: TcpStream, state: &Weak<Mutex<State>>) -> io::Result<()> {
             state.accepted.extend(status.filter(|status| *status < 300).map(|_| request));
             (status, state.json_body.clone())
         };
+
         let Some(status) = status else { continue };
         let retry_after = if status == 429 { "Retry-After: 1\r\n" } else { "" };
         let content_type = if body.is_empty() { "" } else { "Content-Type: application/json\r\n" };
@@ -103,11 +106,14 @@ fn read_request(reader: &mut BufReader<TcpStream>) -> io::Result<Request> {
         if reader.read_line(&mut line)? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         if line == "\r\n" {
             break;
         }
+
         headers.extend(line.split_once(": ").map(|(name, value)| (name.to_lowercase(), value.trim_end().to_owned())));
     }
+
     let mut body = vec![0; headers.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0)];
     reader.read_exact(&mut body)?;
     Ok(Request { headers, body })

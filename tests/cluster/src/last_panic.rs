@@ -12,6 +12,7 @@ thread_local! {
 
 pub(crate) fn install_hook() {
     static INSTALLED: Once = Once::new();
+
     INSTALLED.call_once(|| {
         let previous = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {

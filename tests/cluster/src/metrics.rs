@@ -33,6 +33,7 @@ fn parse(text: &str, name: &str) -> Vec<Sample> {
                 None if rest.starts_with(' ') => ("", rest),
                 None => return None,
             };
+
             Some(Sample { labels: labels.to_owned(), value: value.trim().parse().ok()? })
         })
         .collect()

@@ -19,19 +19,24 @@ impl Network {
     #[must_use]
     pub fn build(nodes: usize) -> Self {
         let pid = std::process::id();
+
         // Interface names have at most 15 bytes. The subnet of clients is seen by the whole machine.
         let network = Network { id: format!("rc{pid}"), nodes, subnet: u8::try_from(pid % 250).unwrap_or(0) };
         network.take_away();
+
         let switch = network.switch();
         ip(&format!("netns add {switch}"));
+
         for bridge in ["peers", "clients"] {
             ip(&format!("-n {switch} link add {bridge} type bridge"));
             ip(&format!("-n {switch} link set {bridge} up"));
         }
+
         for node in 0..nodes {
             let namespace = network.namespace(node);
             ip(&format!("netns add {namespace}"));
             ip(&format!("-n {namespace} link set lo up"));
+
             for (bridge, address) in [("peers", network.peer_address(node)), ("clients", network.client_address(node))]
             {
                 let end = format!("{bridge}{node}");
@@ -41,6 +46,7 @@ impl Network {
                 ip(&format!("-n {namespace} link set {bridge} up"));
             }
         }
+
         // The tests' own end.
         let own = &network.id;
         ip(&format!("link add {own} type veth peer name tests netns {switch}"));
@@ -158,6 +164,7 @@ while True: listener.accept()[0].close()";
         if !tools::available("a cut of the network", "root, `ip netns` and python3", there) {
             return;
         }
+
         let _turn = Turn::alone();
         let network = Network::build(3);
         let listen = |address: IpAddr| {
@@ -165,24 +172,29 @@ while True: listener.accept()[0].close()";
             command.args(["netns", "exec", &network.namespace(0), "python3", "-c", ECHO, &address.to_string()]);
             Echo(command.spawn().unwrap())
         };
+
         let _listeners = [listen(network.client_address(0)), listen(network.peer_address(0))];
         let client = || {
             let to = SocketAddr::new(network.client_address(0), 7);
             TcpStream::connect_timeout(&to, Duration::from_secs(1)).map_err(|error| error.to_string())
         };
+
         let peer = |from: usize| {
             let probe = format!("import socket; socket.create_connection(('{}', 7), 1)", network.peer_address(0));
             run("ip", &["netns", "exec", &network.namespace(from), "python3", "-c", &probe])
         };
+
         deadline::until("clients reach the node", SOON, client);
         deadline::until("peers reach the node", SOON, || peer(1));
         network.cut_from_peers(0);
         assert!(peer(1).is_err(), "peers still reach a node that is cut off");
+
         client().unwrap();
         network.heal(0);
         deadline::until("peers reach the node again", SOON, || peer(1));
         network.cut_pair(0, 1);
         assert!(peer(1).is_err(), "a peer still reaches a node that it is cut off from");
+
         peer(2).expect("the others are not cut");
         client().unwrap();
         network.heal_pair(0, 1);

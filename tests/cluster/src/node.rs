@@ -93,15 +93,19 @@ impl Node {
     pub fn start(&mut self) {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let log = File::options().create(true).append(true).open(&self.log).expect("the log file opens");
+
         // Each of these programs becomes the next one, so that the child's number is the node's.
         let mut line: Vec<OsString> = Vec::new();
+
         if let Some(namespace) = &self.namespace {
             line.extend(["ip", "netns", "exec", namespace].map(OsString::from));
         }
+
         if let Some(seconds) = self.clock_offset_s {
             let seconds = seconds.to_string();
             line.extend(["unshare", "-T", "--monotonic", &seconds, "--boottime", &seconds].map(OsString::from));
         }
+
         if let Some(kib) = self.memory_kib {
             let meminfo = self.config.with_extension("meminfo");
             std::fs::write(&meminfo, format!("MemTotal: {kib} kB\n")).expect("the node's directory is writable");
@@ -109,9 +113,11 @@ impl Node {
             line.extend(["unshare", "--mount", "sh", "-c", script].map(OsString::from));
             line.push(meminfo.into());
         }
+
         if let Some(max) = self.open_files_max {
             line.extend(["sh", "-c", &format!("ulimit -n {max} && exec \"$@\""), "sh"].map(OsString::from));
         }
+
         line.push(self.program.as_deref().unwrap_or_else(|| binary::rollcall()).into());
         let mut command = Command::new(&line[0]);
         command
@@ -121,12 +127,14 @@ impl Node {
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the log file opens"))
             .envs(self.environment.iter().map(|(name, value)| (name, value)));
+
         if self.reads_log {
             command.stderr(log);
         } else {
             // The reading end stays with the child's handle, unread.
             command.stderr(Stdio::piped());
         }
+
         self.child = Some(command.spawn().expect("rollcall server starts"));
     }
 
@@ -158,6 +166,7 @@ impl Node {
     /// until one of them has met the signal.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
+
         let id = self.process_id().expect("the node runs").to_string();
         let threads = format!("/proc/{id}/task");
         let runs = |thread: &PathBuf| {
@@ -165,11 +174,13 @@ impl Node {
             let stat = std::fs::read_to_string(thread.join("stat")).unwrap_or_default();
             stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['T', 't', 'Z', 'X']))
         };
+
         until(&format!("{} stands still", self.name), STANDS_STILL_WITHIN, || {
             if !cfg!(target_os = "linux") {
                 let state = crate::tools::run("ps", &["-o", "state=", "-p", &id])?.stdout;
                 return if state.contains(&b'T') { Ok(()) } else { Err(format!("process {id} runs")) };
             }
+
             let all = std::fs::read_dir(&threads).map_err(|error| error.to_string())?;
             match all.flatten().map(|thread| thread.path()).find(runs) {
                 None => Ok(()),

@@ -21,5 +21,6 @@ pub fn free() -> u16 {
             return port;
         }
     }
+
     panic!("no free port between {FIRST} and {}", FIRST + COUNT);
 }

@@ -21,8 +21,10 @@ pub fn first(username: &str) -> Vec<u8> {
 pub fn last(username: &str, password: &str, challenge: &str) -> Option<Vec<u8>> {
     let parts: Vec<&str> = challenge.split(',').map(|part| part.get(2..)).collect::<Option<_>>()?;
     let [nonce, salt, rounds] = parts.as_slice() else { return None };
+
     let mut salted = [0; 32];
     pbkdf2_hmac::<Sha256>(password.as_bytes(), &STANDARD.decode(salt).ok()?, rounds.parse().ok()?, &mut salted);
+
     let client_key = hmac(&salted, b"Client Key");
     let without_proof = format!("c=biws,r={nonce}");
     let signed = format!("n={username},r={NONCE},{challenge},{without_proof}");

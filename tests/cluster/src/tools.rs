@@ -12,10 +12,12 @@ pub fn available(scenario: &str, need: &str, there: bool) -> bool {
     if there {
         return true;
     }
+
     assert!(
         std::env::var_os("ROLLCALL_SCENARIOS_ALL").is_none(),
         "{scenario} needs {need}, and ROLLCALL_SCENARIOS_ALL is set"
     );
+
     // The handle itself is not captured, unlike the printing macros.
     drop(writeln!(std::io::stderr(), "\n*** LEFT OUT: {scenario}: needs {need} ***\n"));
     false
@@ -37,12 +39,14 @@ pub fn is_root() -> bool {
 #[must_use]
 pub fn namespaces() -> bool {
     static PROBES: AtomicU32 = AtomicU32::new(0);
+
     // Tests that look at the same time must not find each other's.
     let probe = format!("rcprobe{}n{}", std::process::id(), PROBES.fetch_add(1, Ordering::Relaxed));
     let made = is_root() && program("ip") && run("ip", &["netns", "add", &probe]).is_ok();
     if made {
         drop(run("ip", &["netns", "delete", &probe]));
     }
+
     made
 }
 

@@ -52,9 +52,11 @@ impl Turn {
     pub(crate) fn beside_others() -> Turn {
         let mut turns = turns();
         turns.waiting_for_a_place += 1;
+
         while turns.taken == *AT_ONCE {
             turns = CHANGED.wait(turns).unwrap_or_else(PoisonError::into_inner);
         }
+
         turns.waiting_for_a_place -= 1;
         turns.taken += 1;
         Turn { places: 1, began: Instant::now() }
@@ -68,6 +70,7 @@ impl Turn {
         let seconds = self.began.elapsed().as_secs_f64();
         let test = thread.name().unwrap_or("?");
         let line = format!("{seconds:6.1} {} {test}\n", self.places);
+
         let written = std::fs::OpenOptions::new().create(true).append(true).open(file);
         if let Err(error) = written.and_then(|mut file| file.write_all(line.as_bytes())) {
             eprintln!("{TIMES_VARIABLE}: {error}");

@@ -168,6 +168,7 @@ impl Spoiler {
             Breakage::SpoilsEnd(kind) if kind == own => turn(sent.body.last_mut(), 1),
             _ => {}
         }
+
         Fate::On(bytes(&sent))
     }
 
@@ -203,6 +204,7 @@ impl Spoiler {
             }
             _ => {}
         }
+
         Fate::On(bytes(&asked))
     }
 }
@@ -242,6 +244,7 @@ mod tests {
         assert_eq!(fate(Breakage::Silent(kind::SUBACK), &suback), Fate::On(Vec::new()));
         assert_eq!(fate(Breakage::Silent(kind::SUBACK), &ping), Fate::On(vec![0xD0, 0]));
         assert_eq!(fate(Breakage::TurnsAt(kind::SUBACK, 1, 2), &suback), Fate::On(vec![0x90, 3, 0, 3, 0]));
+
         assert_eq!(fate(Breakage::Doubles(kind::PINGRESP), &ping), Fate::On(vec![0xD0, 0, 0xD0, 0]));
         assert_eq!(fate(Breakage::ClosesInsteadOf(kind::PINGRESP), &ping), Fate::Closed);
         assert_eq!(fate(Breakage::Swaps(kind::SUBACK), &suback), Fate::On(Vec::new()));

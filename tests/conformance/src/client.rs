@@ -168,6 +168,7 @@ impl Client {
                 other => return Err(format!("waited for a packet of type {kind}, got {other:?}")),
             }
         }
+
         Err(format!("no packet of type {kind} among {PACKETS_MAX}"))
     }
 

@@ -22,6 +22,7 @@ pub fn rendered() -> String {
          * **pending**: the broker does not meet the statement yet, so the test proves nothing.\n\
          * **not testable**: a client cannot observe the statement from outside. The last column gives the reason.\n",
     );
+
     for version in [Version::V311, Version::V5] {
         let rows: Vec<_> = statements::all().into_iter().filter(|statement| statement.version == version).collect();
         let tests = rows.iter().filter(|row| matches!(row.seen, Seen::Test(..)));
@@ -34,6 +35,7 @@ pub fn rendered() -> String {
             waiting.len(),
             rows.len() - covered.len() - waiting.len(),
         ));
+
         for row in &rows {
             let (state, noticed) = match row.seen {
                 Seen::Test(_, breakage) if is_awaited(row) => ("pending", breakage.says()),
@@ -43,5 +45,6 @@ pub fn rendered() -> String {
             text.push_str(&format!("| {} | {} | {state} | {noticed} |\n", row.number, row.says));
         }
     }
+
     text
 }

@@ -47,6 +47,7 @@ impl Proxy {
         let address = listener.local_addr()?;
         let ended = Arc::new(AtomicBool::new(false));
         let open = Arc::new(Mutex::new(Vec::new()));
+
         let told = Arc::clone(&ended);
         let opened = Arc::clone(&open);
         let accepting = thread::spawn(move || {
@@ -59,10 +60,12 @@ impl Proxy {
                     relays.extend(threads);
                 }
             }
+
             for thread in relays {
                 drop(thread.join());
             }
         });
+
         Ok(Proxy { address, ended, open, accepting: Some(accepting) })
     }
 }
@@ -70,11 +73,14 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.ended.store(true, Ordering::SeqCst);
+
         // Wakes the listener.
         drop(TcpStream::connect(self.address));
+
         for stream in self.open.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             drop(stream.shutdown(Shutdown::Both));
         }
+
         if let Some(accepting) = self.accepting.take() {
             drop(accepting.join());
         }
@@ -91,6 +97,7 @@ fn relay(
     client.set_nodelay(true)?;
     broker.set_nodelay(true)?;
     open.lock().unwrap_or_else(PoisonError::into_inner).extend([client.try_clone()?, broker.try_clone()?]);
+
     let link = Link { breakage, is_v5: Arc::new(AtomicBool::new(false)) };
     if breakage.is_of_websockets() {
         let client_end = client.try_clone()?;
@@ -100,6 +107,7 @@ fn relay(
             thread::spawn(move || websocket::to_client(broker_end, client_end, breakage)),
         ]);
     }
+
     let client_end = client.try_clone()?;
     let broker_end = broker.try_clone()?;
     let other_link = link.clone();
@@ -118,18 +126,21 @@ fn to_broker(mut client: TcpStream, mut broker: TcpStream, link: &Link) {
             if asked.kind() == kind::CONNECT && asked.body.get(6) == Some(&5) {
                 link.is_v5.store(true, Ordering::SeqCst);
             }
+
             match spoiler.for_broker(link.breakage, link.version(), asked) {
                 Fate::On(bytes) => drop(broker.write_all(&bytes)),
                 Fate::Answered(bytes) => drop(client.write_all(&bytes)),
                 Fate::Closed => drop(client.shutdown(Shutdown::Both)),
             }
         }
+
         // What is no packet goes on as it is.
         if unread.len() > 5 && read_variable(&unread[1..]).is_none() {
             drop(broker.write_all(&unread));
             unread.clear();
         }
     }
+
     drop(broker.write_all(&unread));
     drop(broker.shutdown(Shutdown::Write));
 }
@@ -145,6 +156,7 @@ fn to_client(mut broker: TcpStream, mut client: TcpStream, link: &Link) {
             }
         }
     }
+
     if !matches!(link.breakage, Breakage::NeverCloses | Breakage::Accepts) {
         drop(client.shutdown(Shutdown::Both));
     }

@@ -52,6 +52,7 @@ pub fn broken(statements: &[Statement], node: Place) -> Vec<Result> {
                 }
             }
         };
+
         Result { statement, outcome }
     })
 }
@@ -74,6 +75,7 @@ fn each(
             });
         }
     });
+
     results.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 

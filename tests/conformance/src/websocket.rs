@@ -31,10 +31,12 @@ pub(crate) fn to_broker(mut client: TcpStream, mut broker: TcpStream, breakage: 
             unread.drain(..end);
             is_open = true;
         }
+
         while let Some(frame) = is_open.then(|| take_frame(&mut unread)).flatten() {
             drop(broker.write_all(&spoiled(breakage, frame)));
         }
     }
+
     drop(broker.shutdown(Shutdown::Write));
 }
 
@@ -50,11 +52,13 @@ pub(crate) fn to_client(mut broker: TcpStream, mut client: TcpStream, breakage: 
             unread.drain(..end);
             is_open = true;
         }
+
         if is_open {
             drop(client.write_all(&unread));
             unread.clear();
         }
     }
+
     drop(client.shutdown(Shutdown::Both));
 }
 
@@ -82,5 +86,6 @@ fn spoiled(breakage: Breakage, mut frame: Vec<u8>) -> Vec<u8> {
         }
         _ => {}
     }
+
     frame
 }

@@ -63,6 +63,7 @@ pub fn run(target: Target<'_>, mut check: impl FnMut(&[u8]) -> Result<u64, Strin
         check(&input).unwrap_or_else(|wrong| panic!("{}: {wrong}", target.name));
         return;
     }
+
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let effort = number(SECONDS_VARIABLE).map_or(Effort::Cases(target.cases), Effort::Seconds);
     let plan = Plan { seed: number(SEED_VARIABLE).unwrap_or(SEED), effort };
@@ -71,6 +72,7 @@ pub fn run(target: Target<'_>, mut check: impl FnMut(&[u8]) -> Result<u64, Strin
         let tried = search(Target { examples: std::slice::from_ref(input), ..target }, ONE, &mut check);
         tried.unwrap_or_else(|failure| panic!("{}: {} fails again: {}", target.name, file.display(), failure.wrong));
     }
+
     let examples = [kept.into_iter().map(|(_, input)| input).collect(), target.examples.to_vec()].concat();
     match search(Target { examples: &examples, ..target }, plan, check) {
         Ok(Report { cases, shapes }) => {
@@ -101,10 +103,12 @@ fn corpus(name: &str) -> Vec<(PathBuf, Vec<u8>)> {
     let Ok(files) = std::fs::read_dir(folder) else { return Vec::new() };
     let mut files: Vec<PathBuf> = files.map(|file| file.expect("a file of the corpus").path()).collect();
     files.sort();
+
     let read = |file: PathBuf| {
         let input = std::fs::read(&file).expect("a file of the corpus");
         (file, input)
     };
+
     files.into_iter().map(read).collect()
 }
 

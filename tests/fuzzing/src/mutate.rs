@@ -19,9 +19,11 @@ pub(crate) fn next(pool: &[Vec<u8>], bytes_max: usize, random: &mut Random) -> V
         let len = random.below(bytes_max.min(4 * PIECE_MAX) + 1);
         input = (0..len).map(|_| random.byte()).collect();
     }
+
     for _ in 0..=random.below(CHANGES_MAX) {
         change(&mut input, random, any);
     }
+
     input.truncate(bytes_max);
     input
 }

@@ -62,6 +62,7 @@ pub fn search(
 ) -> Result<Report, Failure> {
     let began = Instant::now();
     let mut random = Random::new(plan.seed);
+
     let mut pool = target.examples.to_vec();
     let mut shapes = HashSet::new();
     let mut case = 0;
@@ -87,8 +88,10 @@ pub fn search(
                 return Err(Failure { case, input, wrong });
             }
         }
+
         case += 1;
     }
+
     Ok(Report { cases: case, shapes: shapes.len() })
 }
 
@@ -115,16 +118,20 @@ fn smaller(
             if tries == SMALLER_TRIES_MAX {
                 return (input, wrong);
             }
+
             tries += 1;
             let mut without = input.clone();
             without.drain(place..place + piece);
+
             match tried(check, &without) {
                 Ok(_) => place += piece,
                 Err(now) => (input, wrong) = (without, now),
             }
         }
+
         piece /= 2;
     }
+
     (input, wrong)
 }
 
@@ -145,6 +152,7 @@ mod tests {
             true => Err("0xFF before an s".to_owned()),
             false => Ok(0),
         };
+
         let failure = search(target(&examples), PLAN, check).unwrap_err();
         assert_eq!((&failure.input[..], failure.wrong.as_str()), (&[0xFF, b's'][..], "0xFF before an s"));
         assert_eq!(search(target(&examples), PLAN, check), Err(failure));

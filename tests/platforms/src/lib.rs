@@ -14,5 +14,6 @@ pub fn linux_provides(need: &str) -> bool {
         // The test runner captures the printing macros, but not the handle.
         drop(writeln!(std::io::stderr(), "\n*** LEFT OUT: {test}: needs Linux for {need} ***\n"));
     }
+
     is_linux
 }

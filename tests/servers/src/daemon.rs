@@ -87,6 +87,7 @@ impl Home {
             .stderr(OpenOptions::new().create(true).append(true).open(&log).expect("cannot create a log file"))
             .spawn()
             .expect("cannot start the server");
+
         Daemon { child, log }
     }
 }
@@ -119,8 +120,10 @@ impl Daemon {
         if !self.is_running() {
             return;
         }
+
         let id = self.child.id().to_string();
         send(signal, &id);
+
         let child_id = |process: fs::DirEntry| {
             let stat = fs::read_to_string(process.path().join("stat")).ok()?;
             let (name, fields) = stat.rsplit_once(") ")?;
@@ -163,5 +166,6 @@ fn poll(mut condition: impl FnMut() -> bool) -> bool {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+
     true
 }

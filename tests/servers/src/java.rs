@@ -36,6 +36,7 @@ impl Java {
             report_skipped(test, &format!("a JDK and {server} (run tests/servers/install)"));
             return None;
         };
+
         let directory = TempDir::new().expect("cannot create a temporary directory");
         let classes = directory.path().join("classes");
         let class_path = format!("{}:{}/*", classes.display(), jars.display());
@@ -46,6 +47,7 @@ impl Java {
             .output()
             .expect("cannot run javac");
         assert!(compiled.status.success(), "javac failed: {}", String::from_utf8_lossy(&compiled.stderr));
+
         Some(Java { directory, class_path })
     }
 
@@ -79,6 +81,7 @@ impl Java {
             .stderr(File::create(&log).expect("cannot create a log file"))
             .spawn()
             .expect("cannot run java");
+
         Process { child, log }
     }
 }
@@ -115,6 +118,7 @@ impl Process {
     #[expect(clippy::disallowed_methods, reason = "sleeps between two checks of a condition")]
     pub(crate) fn pause(&mut self) {
         self.signal("STOP");
+
         let threads = format!("/proc/{}/task", self.child.id());
         let deadline = Instant::now() + START_TIMEOUT;
         let is_running = |thread: fs::DirEntry| {

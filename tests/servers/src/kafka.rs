@@ -42,6 +42,7 @@ impl Kafka {
         let [plaintext, proxied, sasl, tls, mutual_tls, controller] = std::array::from_fn(|_| free_port());
         let ports = Ports { plaintext, proxied, sasl, tls, mutual_tls, controller };
         java.write("server.properties", &configuration(&java, &ports, options));
+
         let tool = Tool::new(java.spawn(&[], "KafkaTool", &[&address(plaintext)]));
         let mut kafka = Kafka { server: spawn(&java), tool, ports, java };
         kafka.wait_until_ready();
@@ -162,9 +163,11 @@ fn configuration(java: &Java, ports: &Ports, options: &KafkaOptions) -> String {
         ("SASL", ports.sasl, ports.sasl),
         ("CONTROLLER", ports.controller, ports.controller),
     ];
+
     let mut tls = String::new();
     if let Some(TlsIdentity { certificate, key }) = &options.tls {
         listeners.extend([("TLS", ports.tls, ports.tls), ("MTLS", ports.mutual_tls, ports.mutual_tls)]);
+
         let keystore = java.write("keystore.pem", &format!("{key}\n{certificate}"));
         let truststore = java.write("truststore.pem", certificate);
         tls = format!(
@@ -175,6 +178,7 @@ fn configuration(java: &Java, ports: &Ports, options: &KafkaOptions) -> String {
             listener.name.mtls.ssl.client.auth=required"
         );
     }
+
     let (bound, advertised): (Vec<_>, Vec<_>) = listeners
         .iter()
         .map(|(name, own, other)| (format!("{name}://{}", address(*own)), format!("{name}://{}", address(*other))))
@@ -182,6 +186,7 @@ fn configuration(java: &Java, ports: &Ports, options: &KafkaOptions) -> String {
     let bound = bound.join(",");
     let advertised = advertised.join(",");
     let controller = address(ports.controller);
+
     let data = java.path("data");
     let auto_create = options.auto_create_topics;
     let scram = "org.apache.kafka.common.security.scram.ScramLoginModule required;";

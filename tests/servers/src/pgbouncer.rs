@@ -42,9 +42,11 @@ impl PgBouncer {
             report_skipped(test, "PgBouncer (apt install pgbouncer)");
             return None;
         };
+
         let home = Home::create();
         let port = free_port();
         home.write("users.txt", &format!("\"{USERNAME}\" \"{PASSWORD}\"\n"));
+
         let database = format!("{DATABASE} = host=127.0.0.1 port={}", postgres.port());
         home.write("pgbouncer.ini", &format!("[databases]\n{database}\n[pgbouncer]\nlisten_port = {port}\n{SETTINGS}"));
         Some(PgBouncer { server: spawn(&home, &program, port), program, port, home })

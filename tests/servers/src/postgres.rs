@@ -46,13 +46,17 @@ impl Postgres {
             report_skipped(test, "PostgreSQL (apt install postgresql)");
             return None;
         };
+
         let home = Home::create();
         let arguments = ["-D", "data", "-U", SUPERUSER, "--auth=trust", "--encoding=UTF8", "--no-locale", "--no-sync"];
         output(home.command(&programs.join("initdb")).env("TZ", "UTC").args(arguments)).expect("initdb failed");
+
         let port = free_port();
         configure(&home, port, options);
+
         let mut postgres = Postgres { server: spawn(&home, &programs), programs, port, home };
         postgres.wait_until_ready();
+
         let setup =
             format!("CREATE ROLE {USERNAME} LOGIN PASSWORD '{PASSWORD}'; CREATE DATABASE {DATABASE} OWNER {USERNAME}");
         postgres.psql(SUPERUSER, "postgres", &setup).expect("cannot create the database");
@@ -68,8 +72,10 @@ impl Postgres {
         let primary = format!("host={} port={} user={SUPERUSER}", self.home.path(""), self.port);
         let arguments = ["-D", "data", "-d", &primary, "--write-recovery-conf", "--checkpoint=fast", "--no-sync"];
         output(home.command(&programs.join("pg_basebackup")).args(arguments)).expect("pg_basebackup failed");
+
         let settings = vec![format!("primary_conninfo = '{primary}'")];
         configure(&home, port, &PostgresOptions { settings, ..PostgresOptions::default() });
+
         let mut standby = Postgres { server: spawn(&home, &programs), programs, port, home };
         standby.wait_until_ready();
         standby
@@ -171,14 +177,17 @@ fn configure(home: &Home, port: u16, options: &PostgresOptions) {
         format!("listen_addresses = '127.0.0.1'\nport = {port}\nunix_socket_directories = '{}'", home.path("")),
         "fsync = off\njit = off\npassword_encryption = 'scram-sha-256'".to_owned(),
     ];
+
     if let Some(tls) = &options.tls {
         let certificate = home.write("server.crt", &tls.certificate);
         let key = home.write("server.key", &tls.key);
         lines.push(format!("ssl = on\nssl_cert_file = '{certificate}'\nssl_key_file = '{key}'"));
     }
+
     lines.extend(options.client_ca.iter().map(|ca| format!("ssl_ca_file = '{}'", home.write("ca.crt", ca))));
     lines.extend_from_slice(&options.settings);
     home.write("data/postgresql.auto.conf", &lines.join("\n"));
+
     let hba = format!(
         "local all,replication all trust\n{}\nhost all all 127.0.0.0/8 scram-sha-256\n",
         options.hba.join("\n")

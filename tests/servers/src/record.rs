@@ -32,6 +32,7 @@ impl StoredRecord {
         let mut next = || fields.next().expect("the row is too short");
         let partition = text(next()).parse().expect("invalid partition");
         let timestamp_ms = text(next()).parse().expect("invalid timestamp");
+
         let key = next();
         let value = next();
         let headers = std::iter::from_fn(|| Some((text(fields.next()?), fields.next()?.unwrap_or_default()))).collect();

@@ -41,9 +41,11 @@ impl RocketMq {
             Java::prepare(test, "rocketmq-5.5.0", &["RemotingProtocolServer", "RocketMqServer", "RocketMqTool"])?;
         let name_server_port = free_port();
         let grpc_port = free_port();
+
         // The broker also listens two ports below its own.
         let broker_port = free_ports(3) + 2;
         configure(&java, options, name_server_port, broker_port, grpc_port);
+
         let addresses = [&*address(name_server_port), &*address(broker_port)];
         let tool = Tool::new(java.spawn(&JVM_OPTIONS, "RocketMqTool", &addresses));
         let mut rocketmq = RocketMq { server: spawn(&java), tool, name_server_port, grpc_port, java };
@@ -133,6 +135,7 @@ fn spawn(java: &Java) -> Process {
 fn configure(java: &Java, options: &RocketMqOptions, name_server_port: u16, broker_port: u16, grpc_port: u16) {
     let name_server = address(name_server_port);
     java.write("namesrv.conf", &format!("bindAddress=127.0.0.1\nlistenPort={name_server_port}\n"));
+
     let replication_port = free_port();
     let store = java.path("store");
     let broker = format!(
@@ -159,12 +162,15 @@ fn configure(java: &Java, options: &RocketMqOptions, name_server_port: u16, brok
         initAuthenticationUser={{"username":"{USERNAME}","password":"{PASSWORD}"}}
         "#
     );
+
     java.write("broker.conf", &broker);
+
     let tls = options.tls.as_ref().map_or_else(String::new, |TlsIdentity { certificate, key }| {
         let certificate = java.write("certificate.pem", certificate);
         let key = java.write("key.pem", key);
         format!(r#""tlsTestModeEnable": false, "tlsCertPath": "{certificate}", "tlsKeyPath": "{key}","#)
     });
+
     let authentication = options.authentication;
     let proxy = format!(
         r#"{{{tls}

@@ -32,6 +32,7 @@ impl Tool {
             for row in [words].into_iter().chain(rows).chain([Row::new()]) {
                 write_row(input, &row)?;
             }
+
             input.flush()?;
             loop {
                 match read_row(output)? {
@@ -40,6 +41,7 @@ impl Tool {
                 }
             }
         };
+
         match exchange() {
             Ok(None) => {}
             Ok(Some(error)) => panic!("{command:?} failed: {}", String::from_utf8_lossy(&error)),

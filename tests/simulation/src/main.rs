@@ -35,9 +35,11 @@ fn main() -> io::Result<ExitCode> {
         println!("{}", serde_json::json!([trace, Summary::of(&outcome)]));
         return Ok(ExitCode::SUCCESS);
     }
+
     if libfaketime().is_none() {
         eprintln!("libfaketime is not installed, so two runs of a seed may differ");
     }
+
     let program = std::env::current_exe()?;
     let (report, summary) = match seed {
         Some(seed) => run_seed(&program, seed, fleet),
@@ -47,6 +49,7 @@ fn main() -> io::Result<ExitCode> {
             (summary.report(), summary)
         }
     };
+
     println!("{report}");
     Ok(if summary.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -36,11 +36,14 @@ fn run_child(program: &Path, seed: u64, fleet: bool) -> io::Result<(String, Summ
         // The calibration of the CPU counter never ends if the monotonic clock stands still.
         command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     }
+
     let output = command.output()?;
+
     // A panic in a node's task shows only on stderr.
     let errors = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() || errors.contains("panicked") {
         return Err(io::Error::other(format!("{}\n{errors}", output.status)));
     }
+
     Ok(serde_json::from_slice(&output.stdout)?)
 }

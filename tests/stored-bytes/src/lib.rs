@@ -65,9 +65,11 @@ fn stored_at(path: &Path, present: &[(impl AsRef<str>, Vec<u8>)], update: bool) 
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::File::create_new(path).unwrap().write_all(print(present).as_bytes()).unwrap();
     }
+
     let pieces = parse(&fs::read_to_string(path).unwrap());
     let same = pieces.iter().map(|(what, _)| what.as_str()).eq(present.iter().map(|(what, _)| what.as_ref()));
     assert!(same, "{} holds other pieces; files are added, never changed", path.display());
+
     pieces.into_iter().map(|(_, bytes)| bytes).collect()
 }
 
@@ -95,6 +97,7 @@ fn parse(text: &str) -> Vec<(String, Vec<u8>)> {
             pieces.last_mut().unwrap().1.extend(bytes);
         }
     }
+
     pieces
 }
 

@@ -99,17 +99,21 @@ impl FailureLimit {
         if !self.enabled {
             return;
         }
+
         let bucket = self.bucket(source, username);
         let name = self.name_key(source, username);
         let now = Instant::now();
         self.all_failures.charge(bucket);
+
         if !self.has_failed_recently(source, username) {
             self.first_failures.charge(bucket);
         }
+
         let mut last_failures = self.last_failures.lock();
         if self.since_sweep.fetch_add(1, Ordering::Relaxed) % FAILURES_BETWEEN_SWEEPS == FAILURES_BETWEEN_SWEEPS - 1 {
             last_failures.retain(|_, at| now.saturating_duration_since(*at) < RECENT_FAILURE);
         }
+
         if last_failures.len() < SOURCES_MAX || last_failures.contains_key(&name) {
             last_failures.insert(name, now);
         }
@@ -120,6 +124,7 @@ impl FailureLimit {
         if !self.enabled {
             return;
         }
+
         let source = network(source);
         let mut accounts = self.accounts.lock();
         if accounts.len() >= SOURCES_MAX && !accounts.contains_key(&source) {
@@ -131,6 +136,7 @@ impl FailureLimit {
                 accounts.clear();
             }
         }
+
         *accounts.entry(source).or_default() |= 1 << (self.name_hasher.hash_one(username) % u64::from(u128::BITS));
     }
 
@@ -169,6 +175,7 @@ mod tests {
             assert!(limit.allows_fast_check(source, "next"));
             limit.record_fast_check_miss(source, &name.to_string());
         }
+
         assert!(!limit.allows_fast_check(source, "next"));
         assert!(limit.allows_fast_check(IpAddr::from([192, 0, 2, 2]), "next"));
     }

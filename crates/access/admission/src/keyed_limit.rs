@@ -50,19 +50,23 @@ impl<K: Copy + Eq + Hash> KeyedLimit<K> {
     pub(crate) fn charge(&self, key: K) {
         let Some(limiter) = &self.limiter else { return };
         let now = Instant::now();
+
         if self.charges.fetch_add(1, Ordering::Relaxed) % CHARGES_BETWEEN_SWEEPS == CHARGES_BETWEEN_SWEEPS - 1 {
             limiter.retain_recent();
             limiter.shrink_to_fit();
             self.blocked.lock().retain(|_, until| *until > now);
         }
+
         if limiter.len() >= KEYS_MAX {
             return;
         }
+
         let wait = match limiter.check_key(&key) {
             Ok(state) if state.remaining_burst_capacity() > 0 => return,
             Ok(state) => state.quota().replenish_interval(),
             Err(not_until) => not_until.wait_time_from(self.clock.now()),
         };
+
         let mut blocked = self.blocked.lock();
         if blocked.len() < KEYS_MAX || blocked.contains_key(&key) {
             blocked.insert(key, now + wait);

@@ -31,6 +31,7 @@ impl SlidingWindow {
             let so_far = u32::try_from(so_far).unwrap_or(u32::MAX);
             Some(now << 32 | u64::from(so_far.saturating_add(units)))
         };
+
         let place = usize::try_from(now).unwrap_or_default() % SLOT_COUNT;
         let _before = self.slots[place].fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent);
     }

@@ -36,6 +36,7 @@ impl AdmissionMetrics {
         describe_counter!(PASSWORD_HASHES_TOTAL, "password hashes computed");
         describe_counter!(VERIFIER_LOGINS_TOTAL, "logins accepted by a password verifier, without a password hash");
         describe_counter!(LOGINS_SHED_TOTAL, "logins rejected as busy, by the resource that was short");
+
         AdmissionMetrics {
             limited_messages: counter!(QUOTA_LIMITED_TOTAL, "kind" => "messages"),
             limited_packets: RateLimitedPacket::ALL

@@ -108,15 +108,19 @@ impl ShareLimiter {
                 State::Limited(old) => (old.available_tokens(), old.debt(now), old.per_second.get()),
                 State::Unlimited | State::NoGrant => (0, 0.0, 0),
             };
+
             // Count any increase of this node's share as already used, because another node may have used that quota
             // within the current second.
             self.spent.add(bucket.per_second.get().saturating_sub(rate));
+
             // A new limiter starts with a full burst, so remove the tokens that were not carried over.
             bucket.discard_tokens(bucket.burst.get().saturating_sub(saved));
+
             if owed > 0.0 {
                 bucket.add_debt(owed, now);
             }
         }
+
         self.state.store(state.into());
     }
 
@@ -127,6 +131,7 @@ impl ShareLimiter {
         let (State::Limited(bucket), Some(n)) = (&**state, NonZeroU32::new(n)) else { return };
         self.requested.fetch_add(u64::from(n.get()), Ordering::Relaxed);
         self.spent.add(n.get());
+
         let is_overdrawn = bucket.has_debt() && bucket.settle_debt(self.now()).is_err();
         if is_overdrawn || n > bucket.burst || bucket.take(n, &self.clock).is_err() {
             bucket.add_debt(f64::from(n.get()), self.now());
@@ -188,6 +193,7 @@ impl ShareLimiter {
         if !matches!(&**state, State::Unlimited) {
             self.requested.fetch_add(u64::from(n.get()), Ordering::Relaxed);
         }
+
         match &**state {
             State::Unlimited => Ok(()),
             State::Limited(bucket) => self
@@ -201,13 +207,16 @@ impl ShareLimiter {
     pub(crate) fn charge_low_priority(&self) -> Result<(), QuotaRefusal> {
         let state = self.state.load();
         let State::Limited(bucket) = &**state else { return self.charge(1) };
+
         let refusal = |wait| QuotaRefusal::OverQuota { retry_after_ms: whole_milliseconds(wait) };
         let now = self.now();
         let from = self.low_priority_from.load(Ordering::Relaxed);
         if now < from {
             return Err(refusal(Duration::from_nanos(from - now)));
         }
+
         self.requested.fetch_add(1, Ordering::Relaxed);
+
         let remaining = bucket.settle_debt(now).and_then(|()| bucket.take(NonZeroU32::MIN, &self.clock));
         let pause = bucket.low_priority_pause(remaining, self.spent.spent()).min(LOW_PRIORITY_PAUSE_MAX);
         self.low_priority_from.store(now.saturating_add(pause.as_nanos() as u64), Ordering::Relaxed);
@@ -220,6 +229,7 @@ impl ShareLimiter {
         if bucket.has_debt() {
             bucket.settle_debt(self.now())?;
         }
+
         if n <= bucket.burst {
             bucket.take(n, &self.clock)?;
         } else {
@@ -232,6 +242,7 @@ impl ShareLimiter {
             bucket.take(bucket.burst, &self.clock)?;
             bucket.add_debt(f64::from(n.get() - bucket.burst.get()), self.now());
         }
+
         self.spent.add(n.get());
         Ok(())
     }
@@ -244,6 +255,7 @@ impl State {
             Share::NoGrant => return State::NoGrant,
             Share::PerSecond(per_second) => per_second,
         };
+
         let burst = burst_size(per_second, burst_percent);
         State::Limited(Bucket {
             limiter: RateLimiter::direct_with_clock(Quota::per_second(per_second).allow_burst(burst), MonotonicClock)
@@ -266,6 +278,7 @@ impl Bucket {
             Ok(remaining) => burst.saturating_sub(remaining),
             Err(wait) => return wait.saturating_mul(LOW_PRIORITY_WAIT_FACTOR).max(refill_time(burst)),
         };
+
         let is_busy = 100 * spent_last_second >= LOW_PRIORITY_FILL_PERCENT * u64::from(rate);
         let spacing = if is_busy { LOW_PRIORITY_FLOOR_DIVISOR.min(rate) } else { 0 };
         refill_time(spacing.max(if used > burst / LOW_PRIORITY_BURST_DIVISOR { used } else { 0 }))
@@ -301,6 +314,7 @@ impl Bucket {
         if until > now {
             return Err(Duration::from_nanos(until - now));
         }
+
         // Only the thread whose compare-and-swap succeeds discards the tokens.
         if until > 0 && self.debt_until.compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             let since = (now - until) as f64 / 1e9 * f64::from(self.per_second.get());
@@ -309,6 +323,7 @@ impl Bucket {
                 self.discard_tokens(self.available_tokens().saturating_sub(since as u32));
             }
         }
+
         Ok(())
     }
 
@@ -385,6 +400,7 @@ mod tests {
                 admitted = admitted + 1 + threads * credit;
                 rounds = rounds + 1;
             }
+
             assert_eq!((admitted, limiter.debt(), limiter.credit()), (10_000, 0.0, Some(0)), "{threads} threads");
             assert!(rounds < 300, "{rounds}");
         }

@@ -49,10 +49,12 @@ mod tests {
         let keys = derive_keys("pencil", &salt, 4096);
         let signed = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                       s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+
         let proof = STANDARD.decode("dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=").unwrap();
         let mut client_key = hmac(&keys.stored_key, signed.as_bytes());
         client_key.iter_mut().zip(&proof).for_each(|(byte, proof)| *byte ^= proof);
         assert_eq!(<[u8; 32]>::from(Sha256::digest(client_key)), keys.stored_key);
+
         let server = STANDARD.encode(hmac(&keys.server_key, signed.as_bytes()));
         assert_eq!(server, "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
     }

@@ -45,10 +45,12 @@ pub(crate) fn parse_acl(mut acl: Value, source: AclSource) -> Result<Arc<Credent
         for (index, entry) in entries.iter_mut().enumerate() {
             claims.push(parse_rule(entry.take(), source).map_err(|problem| format!("acl[{index}]: {problem}"))?);
         }
+
         let rules = CredentialRules::from_claims(&claims)
             .map_err(|error| describe_invalid_rule(&claims).unwrap_or_else(|| error.to_string()))?;
         if source == AclSource::Service { rules.with_fall_through() } else { rules }
     };
+
     Ok(Arc::new(rules))
 }
 
@@ -80,6 +82,7 @@ fn normalize_rule(rule: &mut Map<String, Value>) {
             level => level,
         };
     }
+
     if let Some(retain) = rule.get_mut("retain") {
         let value = unquote(retain.take());
         *retain = match value.as_u64() {
@@ -124,6 +127,7 @@ mod tests {
         assert_eq!(list("a/*", AclSource::Service).unwrap(), list("eq a/*", AclSource::Service).unwrap());
         assert_ne!(list("a/*", AclSource::Token).unwrap(), list("eq a/*", AclSource::Token).unwrap());
         assert!(list("*/#", AclSource::Service).is_err());
+
         let object = |topic: &str| parse_acl(json!({"pub": [topic]}), AclSource::Token).unwrap();
         assert_eq!(object("*"), object("eq *"));
     }

@@ -49,6 +49,7 @@ impl BackendQueue {
                 Err("too many clients are waiting for the service")
             };
         };
+
         let responses = self.responses.load(Ordering::Relaxed);
         match timeout(self.wait_max, Arc::clone(&self.request_permits).acquire_owned()).await {
             Ok(permit) => permit.map(Some).map_err(|_| "the request queue is closed"),

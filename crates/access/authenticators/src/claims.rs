@@ -53,15 +53,18 @@ impl ClaimRules {
                 Template::parse(value).map_err(|error| SetupError::new(format!("claims.{name}: {error}")))?;
             Ok((name.clone(), template))
         });
+
         let required = required.collect::<Result<Vec<_>, SetupError>>()?;
         if field == TokenField::Username && username_claim.is_empty() {
             return Err(SetupError::new(
                 "a token sent as the user name must identify the user: set username_claim, for example to \"sub\"",
             ));
         }
+
         if field == TokenField::Username && required.iter().any(|(_, value)| value.uses_username()) {
             return Err(SetupError::new("claims cannot use ${Username} when the token is sent as the user name"));
         }
+
         let username_claim = username_claim.to_owned();
         let acl_claim = acl_claim.to_owned();
         Ok(ClaimRules { field, required, username_claim, acl_claim, leeway_s })
@@ -78,17 +81,21 @@ impl ClaimRules {
         if expires_at.is_some_and(|at| now_s >= at) {
             return Err(EXPIRED.into());
         }
+
         if numeric_date(claims, "nbf")?.is_some_and(|at| now_s.saturating_add(self.leeway_s) < at) {
             return Err("the token is not valid yet".into());
         }
+
         if numeric_date(claims, "iat")?.is_some_and(|at| now_s.saturating_add(self.leeway_s.max(IAT_LEEWAY_MIN_S)) < at)
         {
             return Err("the token was issued in the future".into());
         }
+
         // A token with an audience must be rejected unless the recipient identifies itself with it (RFC 7519, 4.1.3).
         if claims.contains_key("aud") && !self.required.iter().any(|(name, _)| name == "aud") {
             return Err("the token has an `aud` claim but no audience is configured: add `aud=…` to claims".into());
         }
+
         for (name, value) in &self.required {
             let wanted =
                 value.render(presented).ok_or("a required claim refers to a value that the client did not send")?;
@@ -96,6 +103,7 @@ impl ClaimRules {
                 return Err("a required claim is missing or has the wrong value".into());
             }
         }
+
         let name = self.resolve_username(claims, presented)?;
         let own_rules = self.acl_rules(claims)?;
         let expires_at_ms = expires_at.map(|at| at.saturating_mul(1000));
@@ -208,6 +216,7 @@ mod tests {
         ] {
             assert_eq!(account(&rules, claims.clone()).is_ok(), holds, "{claims}");
         }
+
         let expires = account(&rules, json!({"sub": "a", "exp": NOW + 60})).unwrap().expires_at_ms;
         assert_eq!(expires, Some((NOW + 70) * 1000));
         assert_eq!(account(&rules, json!({"sub": "a"})).unwrap().expires_at_ms, None);
@@ -218,11 +227,13 @@ mod tests {
         let rules = rules(&[("cid", "${ClientId}"), ("aud", "rollcall"), ("n", "7")], "sub");
         let good = json!({"sub": "a", "cid": "c-1", "aud": ["other", "rollcall"], "n": 7});
         assert!(account(&rules, good.clone()).is_ok());
+
         for (name, value) in [("cid", json!("c-2")), ("cid", json!({})), ("aud", json!(["x"])), ("n", json!(8))] {
             let mut wrong = good.clone();
             wrong[name] = value;
             assert!(account(&rules, wrong.clone()).is_err(), "{wrong}");
         }
+
         let mut absent = good;
         absent.as_object_mut().unwrap().remove("cid");
         assert!(account(&rules, absent).is_err());
@@ -239,10 +250,12 @@ mod tests {
     #[test]
     fn the_username_is_taken_from_or_verified_by_the_token() {
         assert_eq!(account(&rules(&[], "sub"), json!({"sub": "device-1"})).unwrap().username, "device-1");
+
         // The user name of CONNECT proves nothing by itself.
         for claims in [json!({}), json!({"sub": ""}), json!({"sub": 7})] {
             assert!(account(&rules(&[], "sub"), claims).is_err());
         }
+
         let proved = rules(&[("name", "${Username}")], "sub");
         assert_eq!(account(&proved, json!({"name": "ada"})).unwrap().username, "ada");
         assert!(account(&proved, json!({"name": "eve"})).is_err());
@@ -258,6 +271,7 @@ mod tests {
         let rules = rules(&[], "sub");
         let acl = json!([{"permission": "allow", "action": "publish", "topic": "a/${clientid}"}]);
         assert!(account(&rules, json!({"sub": "a", "acl": acl})).unwrap().own_rules.is_some());
+
         let entry = acl[0].clone();
         let many: Vec<Value> = std::iter::repeat_n(entry, ACL_ENTRIES_MAX + 1).collect();
         for wrong in [json!("all"), json!([{"permission": "allow", "action": "publish"}]), json!([{}]), json!(many)] {
@@ -281,6 +295,7 @@ mod tests {
             let required = required.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
             ClaimRules::new(field, &required, name, "acl", 0).map(drop)
         };
+
         assert!(new(TokenField::Username, &[], "").unwrap_err().to_string().contains("set username_claim"));
         assert!(new(TokenField::Username, &[("n", "${Username}")], "sub").is_err());
         assert!(new(TokenField::Password, &[("n", "${Nobody}")], "sub").unwrap_err().to_string().contains("claims.n"));

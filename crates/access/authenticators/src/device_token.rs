@@ -32,6 +32,7 @@ impl<'a> DeviceToken<'a> {
         let fields = text.strip_prefix(DEVICE_TOKEN_PREFIX).ok_or("it does not start with SharedAccessSignature")?;
         let mut resource = None;
         let mut signature = None;
+
         let mut expiry = None;
         for field in fields.split('&') {
             let (slot, value) = match field.split_once('=').ok_or("a field is not of the form name=value")? {
@@ -44,8 +45,10 @@ impl<'a> DeviceToken<'a> {
                 return Err("a field appears twice");
             }
         }
+
         let resource = resource.ok_or("sr is missing")?;
         let expiry = expiry.ok_or("se is missing")?;
+
         let signature: Vec<u8> = percent_decode_str(signature.ok_or("sig is missing")?).collect();
         let signature = STANDARD.decode(signature).map_err(|_| "sig is not URL-encoded Base64")?;
         let expires_at_s = expiry.parse().ok().filter(|_| expiry.bytes().all(|byte| byte.is_ascii_digit()));

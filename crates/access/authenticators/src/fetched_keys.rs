@@ -98,6 +98,7 @@ impl FetchedKeys {
             let good = self.fetch().await;
             self.completed.send_modify(|(number, at)| (*number, *at) = (*number + 1, Some(Instant::now())));
             sleep(self.min_interval).await;
+
             if good {
                 let rest = self.refresh_interval.saturating_sub(self.min_interval);
                 tokio::select! {

@@ -151,11 +151,13 @@ impl HttpAuthenticator {
             |of: String, text: &str| Template::parse(text).map_err(|error| SetupError::new(format!("{of}: {error}")));
         let url = template("url".to_owned(), &settings.url)?;
         let origin = origin(&url)?;
+
         let headers = settings.headers.iter().map(|(name, value)| {
             let known = HeaderName::try_from(name)
                 .map_err(|_| SetupError::new(format!("headers contains {name:?}, which is not a valid header name")))?;
             Ok((known, template(format!("headers {name}"), value)?))
         });
+
         let headers = headers.collect::<Result<_, SetupError>>()?;
         let body =
             settings.body.iter().map(|(name, value)| Ok((name.clone(), template(format!("body {name}"), value)?)));
@@ -186,6 +188,7 @@ impl HttpAuthenticator {
         let began = Instant::now();
         let checked = self.call_service(presented).await;
         self.request_duration.record(began.elapsed());
+
         match &checked {
             Ok(_) => self.queue.clear_error(),
             Err(fault) => {
@@ -193,6 +196,7 @@ impl HttpAuthenticator {
                 tracing::warn!(fault = fault.as_ref(), "the HTTP authenticator is unavailable");
             }
         }
+
         checked
     }
 
@@ -227,14 +231,17 @@ impl HttpAuthenticator {
 
     fn build_request(&self, presented: &PresentedCredentials<'_>) -> Option<reqwest::Request> {
         let rendered = self.url.render_with(presented, percent_encoded)?;
+
         // The parser resolves `.` and `..`, so a client could select another path, whose 2xx response would accept it.
         if dot_segments(&rendered) > dot_segments(&self.url.render_with(presented, |_| "x".to_owned())?) {
             return None;
         }
+
         let mut url = Url::parse(&rendered).ok()?;
         if url.origin().ascii_serialization() != self.origin {
             return None;
         }
+
         let fields = self.body.iter().filter_map(|(name, value)| Some((name.as_str(), value.render(presented)?)));
         let fields: Vec<(&str, String)> = fields.collect();
         let mut body = None;
@@ -254,14 +261,17 @@ impl HttpAuthenticator {
                 body = Some(("application/json", serde_json::to_vec(&object).ok()?));
             }
         }
+
         let method = match self.method {
             HttpMethod::Get => Method::GET,
             HttpMethod::Post => Method::POST,
         };
         let mut request = self.client.request(method, url).header(ACCEPT, "application/json");
+
         if let Some((kind, bytes)) = body {
             request = request.header(CONTENT_TYPE, kind).body(bytes);
         }
+
         let mut request = request.build().ok()?;
         for (name, value) in &self.headers {
             if let Some(value) = value.render(presented) {
@@ -271,9 +281,11 @@ impl HttpAuthenticator {
                 request.headers_mut().insert(name.clone(), value);
             }
         }
+
         if self.user_properties {
             add_properties(&mut request, presented.user_properties)?;
         }
+
         Some(request)
     }
 }
@@ -284,12 +296,14 @@ fn add_properties(request: &mut reqwest::Request, properties: &[(String, String)
     if properties.len() > PROPERTIES_MAX || bytes > PROPERTIES_BYTES_MAX {
         return None;
     }
+
     for (name, value) in properties {
         let name = HeaderName::try_from(format!("{PROPERTY_HEADER}{name}")).ok()?;
         let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
         value.set_sensitive(true);
         request.headers_mut().append(name, value);
     }
+
     Some(())
 }
 
@@ -359,19 +373,24 @@ async fn parse_response(
     if status == StatusCode::NO_CONTENT {
         return Ok(Grant::default().apply(presented, now));
     }
+
     if status.is_server_error() {
         return Err("the service returned a 5xx status".into());
     }
+
     if status != StatusCode::OK {
         return Ok(AuthenticationResult::NotApplicable);
     }
+
     if media_type(&response) != "application/json" {
         return Err("the response's content type is not application/json".into());
     }
+
     let body =
         outbound::read_body(response, RESPONSE_BYTES_MAX).await.ok_or("the response is too large or truncated")?;
     let answer: ResponseBody = serde_json::from_slice(&body)
         .map_err(|_| "the response is not a valid JSON object with a result of allow, deny or ignore")?;
+
     Ok(match answer.result {
         ServiceDecision::Allow => answer.grant.apply(presented, now),
         ServiceDecision::Deny => AuthenticationResult::Refused,

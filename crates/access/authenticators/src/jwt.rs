@@ -54,12 +54,15 @@ impl Jwt {
             KeySource::Fixed(keys) => return Ok(keys.has_key_for(key_id, header.alg).then(|| Arc::clone(keys))),
             KeySource::Fetched(fetched) => fetched,
         };
+
         let present = fetched.current();
         if let Some(keys) = present.filter(|keys| keys.has_key_for(key_id, header.alg)) {
             return Ok(Some(keys));
         }
+
         // The token may be signed with a new key, so refresh the key set early.
         fetched.refresh_now().await;
+
         let keys = fetched.current().ok_or(AuthenticatorUnavailable)?;
         Ok(keys.has_key_for(key_id, header.alg).then_some(keys))
     }
@@ -82,18 +85,22 @@ impl Authenticator for Jwt {
         let Some(token) = text.filter(|text| looks_like_jwt(text)) else {
             return Ok(AuthenticationResult::NotApplicable);
         };
+
         if token.len() > TOKEN_BYTES_MAX {
             return Ok(presented.refuse("the token is larger than 16 KiB"));
         }
+
         let Ok(header) = decode_header(token) else { return Ok(presented.refuse("the token's header is invalid")) };
         if has_critical_extensions(token) {
             return Ok(presented.refuse("the token's header lists critical extensions"));
         }
+
         let keys = self.keys_for(&header).await?;
         let Some(claims) = keys.and_then(|keys| keys.verify(token, header.kid.as_deref(), header.alg)) else {
             presented.explain("the token is not signed with a configured key");
             return Ok(AuthenticationResult::NotApplicable);
         };
+
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         match self.rules.validate(&claims, presented, now_s) {
             Ok(account) => Ok(AuthenticationResult::Accepted(Arc::new(account))),

@@ -105,6 +105,7 @@ pub(crate) async fn read_body(mut response: Response, bytes_max: usize) -> Optio
     if response.content_length().is_some_and(|len| len > bytes_max as u64) {
         return None;
     }
+
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.ok()? {
         if body.len() + chunk.len() > bytes_max {
@@ -112,5 +113,6 @@ pub(crate) async fn read_body(mut response: Response, bytes_max: usize) -> Optio
         }
         body.extend_from_slice(&chunk);
     }
+
     Some(body)
 }

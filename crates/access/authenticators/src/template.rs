@@ -116,6 +116,7 @@ mod tests {
             user_properties: &[],
             rejection: None,
         };
+
         for (text, expected) in [
             ("", Some("")),
             ("plain $ { }", Some("plain $ { }")),
@@ -126,6 +127,7 @@ mod tests {
         ] {
             assert_eq!(Template::parse(text).unwrap().render(&presented).as_deref(), expected, "{text}");
         }
+
         let nameless = PresentedCredentials { username: None, password: Some(b"\xff"), ..presented };
         for text in ["${Username}", "x${Password}"] {
             assert_eq!(Template::parse(text).unwrap().render(&nameless), None, "{text}");

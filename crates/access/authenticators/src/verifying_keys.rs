@@ -64,12 +64,14 @@ impl VerifyingKeys {
                 SetupError::new("the secret is not Base64; set secret_base64 = false if it is plain text")
             })?,
         };
+
         if secret.len() < SECRET_BYTES_MIN {
             return Err(SetupError::new(format!(
                 "the secret has {} bytes, which is too easy to guess: use at least {SECRET_BYTES_MIN} bytes",
                 secret.len()
             )));
         }
+
         Ok(VerifyingKeys::single(DecodingKey::from_secret(&secret), HMAC))
     }
 
@@ -86,6 +88,7 @@ impl VerifyingKeys {
                 "expected an RSA, P-256, P-384 or Ed25519 public key in PEM format (-----BEGIN PUBLIC KEY-----)",
             )
         })?;
+
         Ok(VerifyingKeys::single(key, algorithms))
     }
 
@@ -99,10 +102,12 @@ impl VerifyingKeys {
         let Some(Value::Array(keys)) = set.get("keys") else {
             return Err(SetupError::new("the key set has no `keys` array"));
         };
+
         let keys: Vec<_> = keys.iter().take(SET_KEYS_MAX).filter_map(parse_jwk).collect();
         if keys.is_empty() {
             return Err(SetupError::new("the key set contains no key that can verify token signatures"));
         }
+
         Ok(VerifyingKeys { keys })
     }
 
@@ -124,6 +129,7 @@ impl VerifyingKeys {
         signature.validate_exp = false;
         signature.validate_nbf = false;
         signature.validate_aud = false;
+
         let fitting = self.keys.iter().filter(|key| key.matches(key_id, algorithm));
         fitting.filter_map(|key| decode(token, &key.key, &signature).ok()).map(|token| token.claims).next()
     }
@@ -144,6 +150,7 @@ fn parse_jwk(json: &Value) -> Option<VerifyingKey> {
     if jwk.common.public_key_use.as_ref().is_some_and(|purpose| *purpose != PublicKeyUse::Signature) {
         return None;
     }
+
     let able: &[Algorithm] = match &jwk.algorithm {
         AlgorithmParameters::RSA(_) => RSA,
         AlgorithmParameters::EllipticCurve(key) => match key.curve {
@@ -154,10 +161,12 @@ fn parse_jwk(json: &Value) -> Option<VerifyingKey> {
         AlgorithmParameters::OctetKeyPair(_) => ED,
         AlgorithmParameters::OctetKey(_) => HMAC,
     };
+
     let algorithms = match jwk.common.key_algorithm {
         None => able.to_vec(),
         Some(only) => vec![able.iter().copied().find(|one| Some(*one) == signature_algorithm(only))?],
     };
+
     let key = DecodingKey::from_jwk(&jwk).ok()?;
     Some(VerifyingKey { id: jwk.common.key_id, key, algorithms })
 }
@@ -197,9 +206,11 @@ mod tests {
     fn a_secret_is_long_enough_or_refused() {
         let secret = "0123456789abcdef0123456789abcdef";
         assert!(VerifyingKeys::hmac(secret, HmacSecretEncoding::Plain).is_ok());
+
         let error = VerifyingKeys::hmac(&secret[1..], HmacSecretEncoding::Plain).unwrap_err();
         assert!(error.to_string().contains("31 bytes"), "{error}");
         assert!(!error.to_string().contains("123456"), "{error}");
+
         let encoded = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY";
         assert!(VerifyingKeys::hmac(encoded, HmacSecretEncoding::Base64).is_ok());
         assert!(VerifyingKeys::hmac("*", HmacSecretEncoding::Base64).unwrap_err().to_string().contains("not Base64"));
@@ -213,10 +224,12 @@ mod tests {
             {"kty":"RSA","alg":"RSA-OAEP","n":"AQAB","e":"AQAB"}"#;
         let set =
             VerifyingKeys::from_jwks(format!(r#"{{"keys":[{unknown},{encrypting},{usable}]}}"#).as_bytes()).unwrap();
+
         assert!(set.has_key_for(Some("a"), Algorithm::HS256) && set.has_key_for(None, Algorithm::HS256));
         assert!(!set.has_key_for(Some("a"), Algorithm::HS384), "the key says which algorithm it is for");
         assert!(!set.has_key_for(Some("b"), Algorithm::HS256));
         assert!(!set.has_key_for(None, Algorithm::RS256));
+
         for wrong in ["", "[]", "{}", r#"{"keys":{}}"#, r#"{"keys":[]}"#, &format!(r#"{{"keys":[{unknown}]}}"#)] {
             assert!(VerifyingKeys::from_jwks(wrong.as_bytes()).is_err(), "{wrong}");
         }

@@ -79,6 +79,7 @@ impl Authenticator for X509 {
         let Some(name) = self.username(certificate) else {
             return Ok(presented.refuse("the certificate lacks the field selected by auth.x509.username_from"));
         };
+
         let registered_certificate = match &self.devices {
             DevicePolicy::Any(registry) => {
                 if registry.is_certificate_blocked(certificate)? {
@@ -93,6 +94,7 @@ impl Authenticator for X509 {
                 Some(certificate.fingerprint)
             }
         };
+
         Ok(AuthenticationResult::Accepted(Arc::new(Account {
             certificate: Some(Arc::clone(&certificate.fields)),
             registered_certificate,
@@ -122,12 +124,14 @@ async fn may_connect(
             registry.device(&certificate.fingerprint)?.unwrap_or(device)
         }
     };
+
     let its_own = device.client_id.as_deref().is_none_or(|own| own == client_id);
     let counts =
         device.state == CertificateState::Active && registry.is_certificate_active(&certificate.fingerprint)?;
     if !counts {
         registry.publish_event(CertificateOutcome::Rejected, client_id, &certificate.fingerprint, &device);
     }
+
     Ok(counts && its_own)
 }
 

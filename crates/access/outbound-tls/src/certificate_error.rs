@@ -16,6 +16,7 @@ pub fn explain(error: &str, ca_option: &str) -> Option<String> {
     } else {
         "check the server's certificate and this machine's clock".to_owned()
     };
+
     // rustls has no text for this cause, and the advice names it.
     let error = error.replace(": Other(OtherError(CaUsedAsEndEntity))", "");
     Some(format!("{error}; {advice}"))

@@ -82,6 +82,7 @@ impl TlsPem {
                 TlsError::Key(_) => key,
                 TlsError::Provider(_) => "tls",
             };
+
             format!("{field} is invalid: {error}")
         })
     }

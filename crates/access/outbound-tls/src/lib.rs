@@ -108,10 +108,12 @@ impl ClientTls {
         if verification == Verification::Chain && authorities.is_none() {
             return Err(TlsError::Authorities("an authority is required if the host name is not verified".to_owned()));
         }
+
         let authorities = authorities.map(Certificates::parse).transpose();
         let authorities = authorities.map_err(|error| TlsError::Authorities(error.to_string()))?;
         let roots = root_store(authorities.as_ref()).map_err(|error| TlsError::Authorities(error.to_string()))?;
         let provider = crypto_provider();
+
         let roots = Arc::new(roots);
         let standard = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
         let verifier: Arc<dyn ServerCertVerifier> = Arc::new(Verifier {
@@ -121,6 +123,7 @@ impl ClientTls {
             algorithms: provider.signature_verification_algorithms,
             verification,
         });
+
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError::Provider(error.to_string()))?
@@ -129,8 +132,10 @@ impl ClientTls {
         let Some((chain, key)) = identity else {
             return Ok(ClientTls { config: builder.with_no_client_auth(), verifier, authorities, identity: None });
         };
+
         let key =
             Pem::parse(key).and_then(|pem| pem.private_key()).map_err(|error| TlsError::Key(error.to_string()))?;
+
         // This parser's error may quote the key.
         let key_der = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| TlsError::Key("expected a PKCS #8, PKCS #1 or SEC 1 private key".to_owned()))?;
@@ -138,6 +143,7 @@ impl ClientTls {
         if chain.der.first().is_some_and(|own| VersionOne::parse(own).is_some()) {
             return Err(TlsError::Certificate(VERSION_ONE_CLIENT.to_owned()));
         }
+
         let config =
             builder.with_client_auth_cert(chain.der, key_der).map_err(|error| TlsError::Key(error.to_string()))?;
         Ok(ClientTls { config, verifier, authorities, identity: Some(ClientIdentity { chain: chain.pem, key }) })
@@ -159,6 +165,7 @@ impl ClientTls {
         if read.map_err(|error| failed(error.to_string()))? as u64 > CA_FILE_BYTES_MAX {
             return Err(failed(format!("it is longer than {CA_FILE_BYTES_MAX} bytes")));
         }
+
         ClientTls::new(Some(pem.as_slice()), None).map_err(|error| failed(error.to_string()))
     }
 }
@@ -167,10 +174,12 @@ fn root_store(authorities: Option<&Certificates>) -> Result<RootCertStore, rustl
     let Some(authorities) = authorities else {
         return Ok(RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() });
     };
+
     let mut roots = RootCertStore::empty();
     for certificate in &authorities.der {
         roots.add(certificate.clone())?;
     }
+
     Ok(roots)
 }
 
@@ -181,6 +190,7 @@ pub fn repair_stored_pem(pem: Vec<u8>) -> Vec<u8> {
     if Pem::parse(&pem).is_ok() {
         return pem;
     }
+
     let encode = |(kind, der): (SectionKind, Vec<u8>)| {
         let label = match kind {
             SectionKind::Certificate => "CERTIFICATE",
@@ -189,8 +199,10 @@ pub fn repair_stored_pem(pem: Vec<u8>) -> Vec<u8> {
             SectionKind::EcPrivateKey => "EC PRIVATE KEY",
             _ => return None,
         };
+
         Some(format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(der)))
     };
+
     let text = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
     let sections: Result<Vec<_>, _> = <(SectionKind, Vec<u8>)>::pem_slice_iter(text).collect();
     let repaired: String = sections.unwrap_or_default().into_iter().filter_map(encode).collect();

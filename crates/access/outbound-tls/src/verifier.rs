@@ -40,6 +40,7 @@ impl ServerCertVerifier for Verifier {
         if self.verification == Verification::Nothing {
             return Ok(ServerCertVerified::assertion());
         }
+
         let verifies_name = self.verification == Verification::ChainAndName;
         if self.authorities.iter().any(|authority| authority[..] == certificate[..])
             && let Ok((_, parsed)) = parse_x509_certificate(certificate)
@@ -51,9 +52,11 @@ impl ServerCertVerifier for Verifier {
             }
             return Ok(ServerCertVerified::assertion());
         }
+
         if verifies_name {
             return self.standard.verify_server_cert(certificate, intermediates, name, ocsp_response, now);
         }
+
         if let Some(old) = VersionOne::parse(certificate) {
             check_validity_and_purpose(&old.0, now)?;
             old.verify_issuer(&self.authorities, &self.algorithms)?;
@@ -61,6 +64,7 @@ impl ServerCertVerifier for Verifier {
             let parsed = ParsedCertificate::try_from(certificate)?;
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)?;
         }
+
         Ok(ServerCertVerified::assertion())
     }
 
@@ -104,9 +108,11 @@ fn check_validity_and_purpose(certificate: &X509Certificate<'_>, now: UnixTime) 
     if now < validity.not_before.timestamp() {
         return Err(CertificateError::NotValidYet);
     }
+
     if now > validity.not_after.timestamp() {
         return Err(CertificateError::Expired);
     }
+
     let usage = certificate.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
     if usage.is_none_or(|usage| usage.value.server_auth) { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
 }
@@ -137,11 +143,13 @@ mod tests {
         while from.wants_write() {
             from.write_tls(&mut bytes).unwrap();
         }
+
         let mut rest = bytes.as_slice();
         while !rest.is_empty() {
             to.read_tls(&mut rest).unwrap();
             to.process_new_packets()?;
         }
+
         Ok(())
     }
 
@@ -152,12 +160,14 @@ mod tests {
         let server = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let server = Arc::new(server.with_no_client_auth().with_cert_resolver(Arc::new(identity)));
         let client = Arc::new(ClientTls::new(Some(trusted.pem().as_bytes()), None).unwrap().config);
+
         let name = ServerName::try_from("localhost").unwrap();
         let mut client = Connection::Client(ClientConnection::new(client, name).unwrap());
         let mut server = Connection::Server(ServerConnection::new(server).unwrap());
         transfer(&mut client, &mut server)?;
         transfer(&mut server, &mut client)?;
         assert!(!client.is_handshaking());
+
         Ok(())
     }
 

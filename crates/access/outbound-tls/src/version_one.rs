@@ -86,6 +86,7 @@ mod tests {
             let now = UnixTime::since_unix_epoch(Duration::from_secs(unix_s));
             tls.verifier.verify_server_cert(&server, &[], &"db".try_into().unwrap(), &[], now).is_ok()
         };
+
         assert!(accepts(pem[1], Verification::Chain, 1 << 31));
         assert!(!accepts(pem[2], Verification::Chain, 1 << 31));
         assert!(!accepts(pem[1], Verification::Chain, 1 << 33));

@@ -39,10 +39,12 @@ pub(crate) fn verifier(
     if authorities.is_empty() {
         return Ok(None);
     }
+
     let mut roots = RootCertStore::empty();
     for authority in authorities {
         roots.add(authority.clone()).map_err(|error| error.to_string())?;
     }
+
     let built = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
     Ok(Some(Arc::new(Authorities {
         version_3: built.map_err(|error| error.to_string())?,

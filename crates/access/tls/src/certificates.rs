@@ -159,15 +159,18 @@ impl Certificates {
             usable.inspect_err(|error| tracing::error!(%error, "skipped an invalid registered CA certificate")).ok()?;
             Some(authority)
         };
+
         let usable: Vec<_> = authorities.into_iter().filter_map(usable).collect();
         let mut registered = self.registered.lock();
         if *registered == usable {
             return;
         }
+
         match LoadedCertificates::build(&self.loaded.load().entries, &usable, &self.provider) {
             Ok(fresh) => self.loaded.store(Arc::new(fresh)),
             Err(error) => tracing::error!(%error, "cannot apply the registered CA certificates"),
         }
+
         *registered = usable;
     }
 
@@ -226,6 +229,7 @@ impl Certificates {
             None if demand.is_optional => return Ok(AdmittedClient::default()),
             shown => shown.ok_or(ClientRefused::Missing)?,
         };
+
         let now = UnixTime::now();
         let signed_by =
             |verifier: &Authorities| verifier.verify(end_entity, intermediates, now, demand.accepts_v1).is_ok();
@@ -233,11 +237,13 @@ impl Certificates {
             let needs_v1 = !demand.accepts_v1 && Version1::parse(end_entity).is_some();
             return Err(if needs_v1 { ClientRefused::Version1 } else { ClientRefused::Untrusted });
         }
+
         let authority = loaded
             .registered
             .iter()
             .filter(|_| demand.trusts_registered)
             .find(|(_, verifier)| signed_by(verifier.as_ref()));
+
         let authority = authority.map(|(fingerprint, _)| *fingerprint);
         let certificate = parse_certificate(end_entity).ok_or(ClientRefused::Untrusted)?;
         let chain = chain_of_client(end_entity, intermediates, &loaded.issuers).ok_or(ClientRefused::Untrusted)?;
@@ -269,13 +275,16 @@ impl LoadedCertificates {
         let mut authorities: Vec<_> = entries.iter().flat_map(|entry| entry.authorities.clone()).collect();
         let issuers: Vec<_> = authorities.iter().chain(registered).filter_map(|der| KnownIssuer::parse(der)).collect();
         let list_scopes = ListScopes::new(&issuers);
+
         if entries.iter().any(|entry| entry.client_auth.as_ref().is_some_and(|demand| demand.trusts_registered)) {
             authorities.extend(registered.iter().cloned());
         }
+
         let by_itself = |authority: &CertificateDer<'static>| {
             let verifier = verifier(std::slice::from_ref(authority), provider)?;
             Ok(verifier.map(|verifier| (fingerprint(authority), verifier)))
         };
+
         let each = registered.iter().map(by_itself).collect::<Result<Vec<_>, String>>()?;
         let combined_verifier = verifier(&authorities, provider)?;
         Ok(LoadedCertificates {
@@ -301,6 +310,7 @@ impl LoadedCertificates {
             _ if self.entries[0].server_names.iter().any(|name| entry.has_name(name)) => 3,
             _ => 4,
         };
+
         let best = self.entries.iter().map(rank).min();
         self.entries.iter().filter(|&entry| Some(rank(entry)) == best).collect()
     }

@@ -113,8 +113,10 @@ pub fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
     let provider = crate::crypto_provider();
     let authority = CertificateDer::from(authority.to_vec());
     let Ok(Some(verifier)) = verifier(std::slice::from_ref(&authority), &provider) else { return false };
+
     let certificate = CertificateDer::from(certificate.to_vec());
     let Some(read) = parse_certificate(&certificate) else { return false };
+
     // Also verify at the start of the validity period, so that a certificate can be registered in advance.
     let moment = UnixTime::since_unix_epoch(Duration::from_secs(read.not_before_s.max(1)));
     let now = UnixTime::now();
@@ -124,6 +126,7 @@ pub fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
 fn subject_fields(subject: &X509Name<'_>) -> CertificateFields {
     let of = |arcs: &[u64]| -> Option<Box<str>> {
         let oid = Oid::from(arcs).ok()?;
+
         // If an attribute is repeated, the last value is the most specific.
         subject
             .iter_attributes()
@@ -132,6 +135,7 @@ fn subject_fields(subject: &X509Name<'_>) -> CertificateFields {
             .last()
             .map(Into::into)
     };
+
     CertificateFields {
         common_name: of(&[2, 5, 4, 3]),
         country: of(&[2, 5, 4, 6]),
@@ -159,9 +163,11 @@ pub(crate) fn distinguished_name(subject: &X509Name<'_>) -> String {
                     }
                 })
                 .collect();
+
             attributes.join("+")
         })
         .collect();
+
     parts.into_iter().rev().collect::<Vec<_>>().join(",")
 }
 
@@ -174,12 +180,14 @@ fn escape_value(value: &str) -> String {
         if at_an_end || matches!(letter, '"' | '+' | ',' | ';' | '<' | '>' | '\\') {
             text.push('\\');
         }
+
         if letter == '\0' {
             text.push_str("\\00");
         } else {
             text.push(letter);
         }
     }
+
     text
 }
 
@@ -193,6 +201,7 @@ fn alternative_names(certificate: &X509Certificate<'_>) -> Vec<String> {
         }
         _ => None,
     });
+
     names.take(ALTERNATIVE_NAMES_MAX).collect()
 }
 
@@ -228,12 +237,14 @@ mod tests {
             SanType::URI("urn:dev:1".try_into().unwrap()),
             SanType::IpAddress("192.0.2.1".parse().unwrap()),
         ];
+
         let der = made(params);
         let certificate = parse_certificate(&der).unwrap();
         assert_eq!(certificate.serial, "0aff");
         assert_eq!(certificate.distinguished_name, "CN=device-1,OU=Line 1,O=Works\\, Inc.,C=DE");
         assert_eq!(certificate.alternative_names, ["device-1.example", "urn:dev:1", "192.0.2.1"]);
         assert_eq!(certificate.fields.common_name.as_deref(), Some("device-1"));
+
         assert_eq!(certificate.fields.organization.as_deref(), Some("Works, Inc."));
         assert_eq!(certificate.fields.organizational_unit.as_deref(), Some("Line 1"));
         assert_eq!((certificate.fields.country.as_deref(), &certificate.fields.state), (Some("DE"), &None));

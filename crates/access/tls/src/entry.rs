@@ -99,6 +99,7 @@ impl CertificateEntry {
                 Some(ClientAuth { verifier: verifier(&all, provider)?, ..client_auth.clone() })
             }
         };
+
         let key = self.key.clone();
         let server_names = self.server_names.clone();
         Ok(CertificateEntry { key, server_names, authorities: self.authorities.clone(), client_auth })
@@ -113,6 +114,7 @@ impl CertificateEntry {
             SignatureScheme::ECDSA_NISTP384_SHA384 => NamedGroup::secp384r1,
             _ => return true,
         };
+
         // In TLS 1.2, a scheme does not imply a curve (RFC 8422, 5.1).
         hello.cipher_suites().iter().any(|suite| TLS13_SUITES.contains(suite))
             || hello.named_groups().is_none_or(|groups| groups.contains(&curve))

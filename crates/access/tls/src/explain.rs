@@ -30,6 +30,7 @@ pub fn explain_handshake_error(error: &Error) -> String {
         Error::General(text) => text.as_str(),
         other => return format!("the client sent an invalid or unexpected TLS message ({other})"),
     };
+
     text.to_owned()
 }
 
@@ -44,6 +45,7 @@ pub fn explain_handshake_text(text: &str) -> String {
     } else if text.contains("certificate not valid yet") {
         return certificate(&CertificateError::NotValidYet);
     }
+
     let known: [Error; 12] = [
         CertificateError::Expired.into(),
         CertificateError::NotValidYet.into(),
@@ -58,6 +60,7 @@ pub fn explain_handshake_text(text: &str) -> String {
         PeerIncompatible::NoKxGroupsInCommon.into(),
         PeerIncompatible::NoSignatureSchemesInCommon.into(),
     ];
+
     known
         .iter()
         .find(|error| text.ends_with(&error.to_string()))
@@ -94,6 +97,7 @@ fn certificate(error: &CertificateError) -> String {
         },
         other => return format!("the client certificate is invalid ({other})"),
     };
+
     text.to_owned()
 }
 
@@ -118,6 +122,7 @@ fn incompatible(reason: &PeerIncompatible) -> String {
         }
         other => return format!("the client lacks a required TLS feature ({other:?})"),
     };
+
     text.to_owned()
 }
 

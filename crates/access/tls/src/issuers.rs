@@ -164,6 +164,7 @@ fn signatures<'a>(
                 {
                     continue;
                 }
+
                 signatures.push(Signature { issuer, serial, subject });
             }
 

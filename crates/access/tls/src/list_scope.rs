@@ -215,6 +215,7 @@ mod tests {
             reason_code: None,
             invalidity_date: None,
         };
+
         let params = CertificateRevocationListParams {
             this_update: date,
             next_update: date_time_ymd(2021, 1, 1),

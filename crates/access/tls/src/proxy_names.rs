@@ -41,6 +41,7 @@ impl BlockedProxyNames {
                 deadlines(access.certificates(), |id| access.is_certificate_trusted(id), |one| listed.contains(one));
             *cache = Cache { revision, certificates, names };
         }
+
         cache.names.get(fingerprint).is_some_and(|after_s| has_passed(*after_s))
     }
 }
@@ -76,6 +77,7 @@ fn deadlines(
             *after_s = certificate.not_after_s.max(*after_s);
         }
     }
+
     names.into_iter().map(|(name, after_s)| (certificate_from_proxy(name).fingerprint, after_s)).collect()
 }
 
@@ -108,6 +110,7 @@ mod tests {
                 };
                 all.insert(not_after_s.to_string(), certificate);
             }
+
             let names = deadlines(&all, |id| all[id].state == Active, |_| false);
             let listed = deadlines(&all, |id| all[id].state == Active, |_| true);
             assert_eq!(listed.get(&certificate_from_proxy("meter").fingerprint), Some(&0), "{states:?}");

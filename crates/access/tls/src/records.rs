@@ -24,6 +24,7 @@ pub fn requested_record_limit(mut records: &[u8]) -> Option<usize> {
         hello.extend_from_slice(fragment);
         records = rest;
     }
+
     let (_session_id, rest) = length_prefixed(hello.get(HELLO_FIXED_BYTES..)?, 1)?;
     let (_cipher_suites, rest) = length_prefixed(rest, 2)?;
     let (_compression, rest) = length_prefixed(rest, 1)?;
@@ -39,8 +40,10 @@ pub fn requested_record_limit(mut records: &[u8]) -> Option<usize> {
             }
             _ => {}
         }
+
         extensions = rest;
     }
+
     limit
 }
 
@@ -59,6 +62,7 @@ pub fn split_first_record(records: &[u8]) -> Option<Vec<u8>> {
         split.extend_from_slice(message);
         messages = rest;
     }
+
     split.extend_from_slice(later_records);
     Some(split)
 }

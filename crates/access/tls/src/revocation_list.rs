@@ -64,11 +64,14 @@ pub fn verify_revocation_list(file: &[u8], authorities: &[Vec<u8>]) -> Result<Re
     let pem = Pem::parse_revocation_list(file)?;
     let lists = pem.revocation_lists()?;
     let &[der] = lists.as_slice() else { return Err(RevocationListError::Several(lists.len())) };
+
     let (rest, list) = parse_x509_crl(der).map_err(|_| RevocationListError::Malformed)?;
     if !rest.trim_ascii().is_empty() {
         return Err(RevocationListError::Malformed);
     }
+
     list.extensions().iter().try_for_each(check_extension)?;
+
     let issuer = find_issuer(&list, authorities, &pem.certificates().unwrap_or_default())?;
     let partition = list.tbs_cert_list.find_extension(&OID_X509_EXT_ISSUER_DISTRIBUTION_POINT);
     let id = Sha256::digest([issuer.as_slice(), partition.map(|one| one.value).unwrap_or_default()].concat());
@@ -90,6 +93,7 @@ fn serials(list: &CertificateRevocationList<'_>) -> Result<SerialSet, Revocation
     if entries.len() > SERIALS_MAX {
         return Err(RevocationListError::TooLarge(entries.len()));
     }
+
     let mut serials = Vec::with_capacity(entries.len());
     for entry in entries {
         entry.extensions().iter().try_for_each(check_extension)?;
@@ -97,6 +101,7 @@ fn serials(list: &CertificateRevocationList<'_>) -> Result<SerialSet, Revocation
             serials.push(fixed_serial(entry.raw_serial()));
         }
     }
+
     Ok(SerialSet::new(serials))
 }
 
@@ -131,11 +136,13 @@ fn find_issuer(
     let is_trusted = |id: IssuerId| trusted.iter().any(|one| one.id == id);
     let is_below_trusted =
         |one: &KnownIssuer| chain_of_authority(one, &known).iter().any(|link| is_trusted(link.issuer));
+
     let name = distinguished_name(list.issuer());
     let algorithm = &list.signature_algorithm;
     if implementations(algorithm).is_empty() {
         return Err(RevocationListError::Algorithm(algorithm.algorithm.to_string()));
     }
+
     if algorithm.algorithm == OID_PKCS1_RSASSAPSS && !is_supported_pss(algorithm) {
         return Err(RevocationListError::PssParameters);
     }
@@ -235,6 +242,7 @@ mod tests {
             let trusted: Vec<_> = trusted.iter().map(|name| KnownIssuer::parse(&certificate(name)).unwrap()).collect();
             chain_of_client(&certificate(device), sent.as_slice(), &trusted).unwrap()
         };
+
         for list in ["full", "lower intermediate"].map(|names| verify(names, "root").unwrap()) {
             assert!(list.revokes(&chain("below", &["intermediate"], &["namesake", "root"])));
             assert!(list.revokes(&chain("below", &[], &["intermediate", "root"])));

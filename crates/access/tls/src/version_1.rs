@@ -70,8 +70,10 @@ impl<'a> Version1<'a> {
         if body.signature != self.parsed.signature_algorithm {
             return Err(CertificateError::BadEncoding);
         }
+
         let signed: &[u8] = body.as_ref();
         let signature: &[u8] = &self.parsed.signature_value.data;
+
         // The parser tolerates other encodings of the unsigned parts, which would give a revoked certificate a new
         // fingerprint. Comparing with the canonical encoding rules them out, and also identifies the algorithm.
         let bits = encode(BIT_STRING, &[&[0], signature]);
@@ -81,19 +83,23 @@ impl<'a> Version1<'a> {
             let id = encode(SEQUENCE, &[&id[..]]);
             encode(SEQUENCE, &[signed, id.as_slice(), bits.as_slice()]) == self.der
         });
+
         if algorithms.is_empty() {
             return Err(CertificateError::UnsupportedSignatureAlgorithmContext {
                 signature_algorithm_id: body.signature.algorithm.as_bytes().to_vec(),
                 supported_algorithms: supported.all.iter().map(|algorithm| algorithm.signature_alg_id()).collect(),
             });
         }
+
         let named: Vec<&Issuer> = issuers.iter().filter(|issuer| issuer.subject == body.issuer.as_raw()).collect();
         if named.is_empty() {
             return Err(CertificateError::Other(OtherError(Arc::new(NoDirectIssuer))));
         }
+
         if !named.iter().any(|issuer| is_signed(&issuer.key, &algorithms, signed, signature)) {
             return Err(CertificateError::BadSignature);
         }
+
         match ASN1Time::from_timestamp(i64::try_from(now.as_secs()).unwrap_or(i64::MAX)) {
             Ok(now) if body.validity.is_valid_at(now) => Ok(()),
             Ok(now) if now < body.validity.not_before => Err(CertificateError::NotValidYet),
@@ -161,6 +167,7 @@ mod tests {
         let start = fields.not_before_s;
         let end = fields.not_after_s;
         assert_eq!(verify(&ca, &device, start, true), Ok(()));
+
         for (result, cause) in [
             (verify(&ca, &device, start, false), "client_certificate_v1"),
             (verify(&ca, &device, start - 1, true), "not valid yet"),

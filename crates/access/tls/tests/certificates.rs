@@ -61,11 +61,13 @@ fn a_certificate_that_clients_would_refuse_is_refused_with_the_cause() {
     let folder = tempfile::tempdir().unwrap();
     write(folder.path(), "a", "a.example");
     write(folder.path(), "b", "b.example");
+
     let refused = |cert: &str, key: &str| {
         let of = |name: &str| folder.path().join(name);
         let files = CertificateFiles { cert_file: of(cert), key_file: of(key), ..CertificateFiles::default() };
         Certificates::load(vec![files]).unwrap_err().to_string()
     };
+
     fs::write(folder.path().join("old.pem"), VERSION_1).unwrap();
     assert!(refused("old.pem", "a.key").contains("X.509 version 1"));
     assert!(refused("a.pem", "b.key").contains("not the key of the certificate"));
@@ -77,10 +79,12 @@ fn a_certificate_that_clients_would_refuse_is_refused_with_the_cause() {
 fn ca_certificates_joined_without_a_newline_are_all_loaded() {
     let folder = tempfile::tempdir().unwrap();
     write(folder.path(), "a", "a.example");
+
     let works = authority("works");
     let depot = authority("depot");
     let both = folder.path().join("both.pem");
     fs::write(&both, format!("{}{}", works.pem().trim_end(), depot.pem())).unwrap();
+
     let certificates = Certificates::load(vec![files(folder.path(), "a", &[], Some(both))]).unwrap();
     for authority in [&works, &depot] {
         assert!(certificates.admit(None, Some(&[identity(authority, "device-1").0])).is_ok());
@@ -146,13 +150,16 @@ fn shake(
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(TrustAll));
+
     let config = match identity {
         Some((certificate, key)) => builder.with_client_auth_cert(vec![certificate], key)?,
         None => builder.with_no_client_auth(),
     };
+
     let name = ServerName::try_from(name.to_owned()).unwrap();
     let mut client = ClientConnection::new(Arc::new(config), name)?;
     let mut server = ServerConnection::new(certificates.server_config())?;
+
     let mut bytes = Vec::new();
     for _ in 0..10 {
         bytes.clear();
@@ -160,11 +167,13 @@ fn shake(
         server.read_tls(&mut &bytes[..]).unwrap();
         server.process_new_packets()?;
         bytes.clear();
+
         server.write_tls(&mut bytes).unwrap();
         client.read_tls(&mut &bytes[..]).unwrap();
         client.process_new_packets()?;
     }
     assert!(!server.is_handshaking());
+
     let shown = client.peer_certificates().unwrap()[0].clone();
     Ok((shown, certificates.admit(server.server_name(), server.peer_certificates())))
 }
@@ -184,6 +193,7 @@ fn the_certificate_follows_the_server_name() {
         files(folder, "rest", &[], None),
     ])
     .unwrap();
+
     for (name, place) in [
         ("a.example", 0),
         ("A.EXAMPLE", 0),
@@ -266,7 +276,9 @@ fn clients_show_a_certificate_where_one_is_demanded() {
         fs::write(folder.join(format!("{name}-ca.pem")), authority.pem()).unwrap();
         write(folder, name, "localhost");
     }
+
     write(folder, "open", "localhost");
+
     let demands = |name: &str| files(folder, name, &[name], Some(folder.join(format!("{name}-ca.pem"))));
     let mixed =
         Certificates::load(vec![demands("first"), demands("second"), files(folder, "open", &["open"], None)]).unwrap();
@@ -274,6 +286,7 @@ fn clients_show_a_certificate_where_one_is_demanded() {
         let admitted = shake(&mixed, name, identity).unwrap().1;
         admitted.map(|admitted| admitted.certificate.and_then(|shown| shown.fields.common_name.clone()))
     };
+
     let known = Ok(Some("device-1".into()));
     assert_eq!(admitted("first", Some(identity(&first, "device-1"))), known);
     assert_eq!(admitted("second", Some(identity(&second, "device-1"))), known);
@@ -282,6 +295,7 @@ fn clients_show_a_certificate_where_one_is_demanded() {
     assert_eq!(admitted("open", None), Ok(None));
     assert_eq!(admitted("open", Some(identity(&first, "device-1"))), Ok(None), "nobody asked");
     assert!(shake(&mixed, "first", Some(identity(&stranger, "device-1"))).is_err());
+
     let all = Certificates::load(vec![demands("first")]).unwrap();
     assert!(shake(&all, "first", None).is_err(), "refused in the handshake already");
 }
@@ -292,10 +306,12 @@ fn files_that_cannot_be_used_are_named() {
     let folder = folder.path();
     write(folder, "a", "localhost");
     write(folder, "b", "localhost");
+
     let named = |files: CertificateFiles, wanted: &str| {
         let error = Certificates::load(vec![files]).unwrap_err().to_string();
         assert!(error.contains(wanted), "{error}");
     };
+
     named(files(folder, "none", &[], None), "none.pem");
     named(CertificateFiles { key_file: folder.join("b.key"), ..files(folder, "a", &[], None) }, "a.pem");
     named(CertificateFiles { key_file: folder.join("a.pem"), ..files(folder, "a", &[], None) }, "a.pem");
@@ -309,9 +325,11 @@ fn authorities_can_be_added_and_removed_and_client_certificates_can_be_optional(
     let folder = folder.path();
     let [filed, works, stranger] = ["filed", "works", "stranger"].map(authority);
     fs::write(folder.join("filed-ca.pem"), filed.pem()).unwrap();
+
     for name in ["strict", "lax"] {
         write(folder, name, "localhost");
     }
+
     let entry = |name: &str, client_ca_file, client_certificate_optional| CertificateFiles {
         client_ca_registered: true,
         client_certificate_optional,
@@ -320,24 +338,30 @@ fn authorities_can_be_added_and_removed_and_client_certificates_can_be_optional(
     let certificates =
         Certificates::load(vec![entry("strict", None, false), entry("lax", Some(folder.join("filed-ca.pem")), true)])
             .unwrap();
+
     // What the client shows, whom the authority is, or that it is refused, in the handshake or after it.
     let shown = |name: &str, identity| match shake(&certificates, name, identity) {
         Ok((_, Ok(admitted))) => Ok(admitted.certificate.map(|shown| shown.authority)),
         Ok((_, Err(_))) | Err(_) => Err(()),
     };
+
     let works_id = parse_uploaded_certificate(&works.pem()).unwrap().certificate.fingerprint;
     assert_eq!(shown("strict", Some(identity(&works, "device-1"))), Err(()), "nobody is registered yet");
     assert_eq!(shown("strict", None), Err(()));
     assert_eq!(shown("lax", None), Ok(None));
     assert_eq!(shown("lax", Some(identity(&filed, "device-1"))), Ok(Some(None)));
+
     certificates
         .set_registered_authorities(vec![parse_uploaded_certificate(&works.pem()).unwrap().der, b"nonsense".to_vec()]);
+
     for name in ["strict", "lax"] {
         assert_eq!(shown(name, Some(identity(&works, "device-1"))), Ok(Some(Some(works_id))), "{name}");
         assert_eq!(shown(name, Some(identity(&stranger, "device-1"))), Err(()), "{name}");
     }
+
     assert_eq!(shown("strict", Some(identity(&filed, "device-1"))), Err(()), "that counts for the other name");
     assert_eq!((shown("lax", None), shown("strict", None)), (Ok(None), Err(())));
+
     certificates.set_registered_authorities(Vec::new());
     assert_eq!(shown("strict", Some(identity(&works, "device-1"))), Err(()));
     assert_eq!(shown("lax", Some(identity(&filed, "device-1"))), Ok(Some(None)));
@@ -348,10 +372,12 @@ fn a_certificate_is_parsed_from_one_pem_and_matched_to_its_issuer() {
     let [works, other] = ["works", "other"].map(authority);
     let authority = parse_uploaded_certificate(&works.pem()).unwrap();
     assert!(authority.is_authority && authority.certificate.fields.common_name.as_deref() == Some("works"));
+
     let (device, _) = identity(&works, "device-1");
     assert!(is_signed_by(&device, &authority.der));
     assert!(!is_signed_by(&device, &parse_uploaded_certificate(&other.pem()).unwrap().der));
     assert!(!is_signed_by(b"nonsense", &authority.der) && !is_signed_by(&device, b"nonsense"));
+
     for wrong in ["", "nonsense", &format!("{}{}", works.pem(), other.pem()), "-----BEGIN CERTIFICATE-----\nAAAA\n"] {
         assert_eq!(parse_uploaded_certificate(wrong), None, "{wrong}");
     }

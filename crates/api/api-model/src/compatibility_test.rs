@@ -21,10 +21,13 @@ fn added_response_fields_have_defaults_but_are_required_in_the_schema() -> serde
     let restored: Restored =
         from_value(json!({"backup": "b", "cluster": "c", "accounts": 1, "clients": 2, "messages": 3}))?;
     assert_eq!((restored.messages, restored.sessions), (3, 0));
+
     let schema = to_value(Restored::schema())?;
     assert!(schema["required"].as_array().is_some_and(|names| names.contains(&json!("sessions"))));
+
     let explained: Explained = from_value(json!({"allowed": true, "decided_by": "policy", "rule": null}))?;
     assert!(explained.stored_user);
+
     Ok(())
 }
 
@@ -74,6 +77,7 @@ fn responses_keep_unknown_enum_values() -> serde_json::Result<()> {
     assert_keeps_unknown_value::<User>("role", json!({"username": "u"}))?;
     assert_keeps_unknown_value::<UserAlone>("role", json!({"username": "u", "scram": true}))?;
     assert_keeps_unknown_value::<ImportedUser>("role", to_value(ImportedUser::default())?)?;
+
     let token = json!({"token": "t", "id": "i", "remark": "", "created_by": "u", "created_at": 0});
     assert_keeps_unknown_value::<Issued>("role", token)?;
     assert_keeps_unknown_value::<BlockRule>(
@@ -82,15 +86,18 @@ fn responses_keep_unknown_enum_values() -> serde_json::Result<()> {
     )?;
     assert_keeps_unknown_value::<Authenticator>("state", json!({"name": "n", "kind": "token"}))?;
     assert_keeps_unknown_value::<CertificateAuthority>("state", to_value(CertificateAuthority::default())?)?;
+
     let certificate = json!({
         "id": "i", "serial": "1", "common_name": "c", "authority": "a", "source": "API",
         "not_before": 0, "not_after": 0, "registered_at": 0, "changed_at": 0,
     });
     assert_keeps_unknown_value::<Certificate>("state", certificate)?;
+
     let rebalance = json!({
         "started_at": 0, "coordinator": "n1", "rate": 1, "include_clean_sessions": false,
         "disconnected": 0, "reconnected": 0,
     });
+
     assert_keeps_unknown_value::<Rebalance>("state", rebalance)
 }
 

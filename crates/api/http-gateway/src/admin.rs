@@ -115,9 +115,11 @@ impl Service<Request> for AdminService {
             if is_from_script && response.status() == StatusCode::UNAUTHORIZED {
                 response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static(SCRIPT_CHALLENGE));
             }
+
             if must_close {
                 response.head_mut().set_connection_type(ConnectionType::Close);
             }
+
             Ok(response)
         })
     }
@@ -130,11 +132,13 @@ impl AdminService {
             let response = (self.probes.management.respond)(Rc::clone(&self.worker), request);
             return Box::pin(async move { Ok(response.await) });
         }
+
         if request.path() == "/metrics" && matches!(*request.method(), Method::GET | Method::HEAD) {
             let thread = Rc::clone(&self.worker);
             let probes = self.probes.clone();
             return Box::pin(async move { Ok(into_buffered(scrape(&thread, &probes, &request).await)) });
         }
+
         let response = console::respond(&request).unwrap_or_else(|| self.respond(request.method(), request.path()));
         Box::pin(ready(Ok(into_buffered(response))))
     }
@@ -146,6 +150,7 @@ impl AdminService {
             "/metrics" => return Problem::method_not_allowed(READ_METHODS).response(),
             _ => return Problem::NO_SUCH_ADMIN_PAGE.response(),
         };
+
         match *method {
             // HAProxy's health check uses OPTIONS by default and treats 405 as "down".
             Method::GET | Method::HEAD | Method::OPTIONS => page(&self.probes),
@@ -171,12 +176,14 @@ async fn scrape(thread: &WorkerThread, probes: &Probes, request: &Request) -> Re
     {
         return name_rejected_token(problem, request).response();
     }
+
     let mut text = (probes.metrics)();
     if let Ok(worker) = thread.worker()
         && let Some(summaries) = fleet_gauges::read(&worker.deps).await
     {
         text.push_str(&(probes.transient_metrics)(&|| fleet_gauges::record(&summaries)));
     }
+
     uncached_response(StatusCode::OK, PROMETHEUS_TEXT, Bytes::from(text))
 }
 

@@ -54,9 +54,11 @@ impl CallLimit {
         if usage.calls >= with_reserve(self.calls_max, may_use_reserve) {
             return Err(Exceeded::Calls);
         }
+
         if usage.bytes + bytes > with_reserve(BYTES_MAX, may_use_reserve) {
             return Err(Exceeded::Bytes);
         }
+
         usage.calls += 1;
         usage.bytes += bytes;
         usage.calls_by_user.insert(user.to_owned(), own + 1);
@@ -69,6 +71,7 @@ impl Drop for CallSlot<'_> {
         let mut usage = self.limit.usage.lock();
         usage.calls -= 1;
         usage.bytes -= self.bytes;
+
         if let Some((user, own)) = usage.calls_by_user.remove_entry(self.user)
             && own > 1
         {

@@ -97,6 +97,7 @@ impl State {
                 .idle
                 .is_some_and(|(since, phase)| since == listed_at && since + phase.grace(shortage, id == last_id) > now)
         };
+
         loop {
             // Later entries are of connections that became idle during this search.
             let mut entries = self.idle.range((after, Bound::Unbounded)).take_while(|(key, _)| key.0 <= now);
@@ -104,14 +105,17 @@ impl State {
             let Some((key, eviction)) = found.map(|(key, eviction)| (*key, Arc::clone(eviction))) else { return false };
             after = Bound::Excluded(key);
             self.idle.remove(&key);
+
             let mut activity = eviction.activity.lock();
             activity.listed_at = None;
+
             let Some((since, _)) = activity.idle else { continue };
             if since == key.0 && !must_stay(key, &activity) {
                 *eviction.cause.lock() = Some(shortage);
                 eviction.requested.notify_one();
                 return true;
             }
+
             activity.listed_at = Some(since);
             self.idle.insert((since, key.1), Arc::clone(&eviction));
         }
@@ -131,8 +135,10 @@ impl ConnectionLimit {
             None if state.evict(Shortage::Files) => self.files.charge(self.kind),
             None => return None,
         };
+
         state.open += 1;
         state.last_id += 1;
+
         let connection = Connection {
             limit: Arc::clone(self),
             id: state.last_id,
@@ -145,6 +151,7 @@ impl ConnectionLimit {
             input_closed: Notify::new(),
             charge: RefCell::new(Some(charge)),
         };
+
         drop(state);
         connection.mark_idle();
         Some(Rc::new(connection))
@@ -188,6 +195,7 @@ impl Connection {
         if state.held >= with_reserve(capacity - capacity / UNHELD_DIVISOR, may_use_reserve) {
             return None;
         }
+
         state.held += 1;
         Some(Hold(Arc::clone(&self.limit)))
     }
@@ -238,6 +246,7 @@ impl Connection {
             if self.busy_guards.get() == 0 && self.eviction.activity.lock().listed_at.is_none() {
                 return;
             }
+
             // The client became active after it was chosen.
             let cause = self.eviction.cause.lock().take();
             if let Some(shortage) = cause {
@@ -284,6 +293,7 @@ impl Connection {
         if self.charge.borrow().is_none() {
             return;
         }
+
         let since = self.idle_since.get();
         let mut activity = self.eviction.activity.lock();
         activity.idle = Some((since, self.phase.get()));

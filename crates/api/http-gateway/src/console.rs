@@ -180,11 +180,13 @@ pub(crate) fn respond(request: &Request) -> Option<Response<Bytes>> {
         "/console/manual" => return Some(redirect_to_manual()),
         path => path,
     };
+
     let file = STATIC_FILES.iter().find(|file| file.path == path)?;
     match *request.method() {
         Method::GET | Method::HEAD => {}
         _ => return Some(Problem::method_not_allowed(READ_METHODS).response()),
     }
+
     let mut response = match matches_if_none_match(request.head().headers(), &file.etag) {
         true => Response::with_body(StatusCode::NOT_MODIFIED, Bytes::new()),
         false => Response::with_body(StatusCode::OK, Bytes::from_static(file.text.as_bytes())),
@@ -192,9 +194,11 @@ pub(crate) fn respond(request: &Request) -> Option<Response<Bytes>> {
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, file.content_type.clone());
     headers.insert(ETAG, file.etag.clone());
+
     for (name, value) in RESPONSE_HEADERS {
         headers.insert(name.clone(), HeaderValue::from_static(value));
     }
+
     Some(response)
 }
 
@@ -227,7 +231,9 @@ fn compute_etag(text: &str) -> HeaderValue {
         // Writing into a string cannot fail.
         let _written = write!(tag, "{byte:02x}");
     }
+
     tag.push('"');
+
     // Quoted hex digits are always a valid header value. The fallback, an empty ETag, would only cause cache misses.
     HeaderValue::from_str(&tag).unwrap_or(HeaderValue::from_static("\"\""))
 }
@@ -269,6 +275,7 @@ mod tests {
         for (path, _, text) in own_files().filter(|(_, kind, _)| *kind == SCRIPT) {
             assert!(text.starts_with("// "), "{path} does not say what it is for");
             assert!(text.lines().count() <= MODULE_LINES_MAX, "{path} holds more than one thing");
+
             let imports = text.lines().filter_map(|line| line.split_once(" from \"."));
             for (_, rest) in imports {
                 let wanted = format!(".{}", rest.split('"').next().unwrap());
@@ -302,6 +309,7 @@ mod tests {
             {
                 assert!(!text.contains(elsewhere), "{path} has {elsewhere}");
             }
+
             if *kind == HTML {
                 for inline in ["<style", " style=", " onclick=", "<script>", "javascript:"] {
                     assert!(!text.contains(inline), "{path} has {inline}");

@@ -30,11 +30,13 @@ fn leads_cluster(membership: &dyn Membership) -> bool {
 pub(crate) fn record(summaries: &FleetSummaries) {
     describe_gauge!(FLEET_DEVICES, "devices of a fleet; only on the cluster's leader, and absent while unknown");
     describe_gauge!(FLEET_ALERTS, "open alerts of a rule; only on the cluster's leader, and absent while unknown");
+
     for (fleet, summary) in &summaries.fleets {
         let Some(FleetCounts { online, offline, never_connected }) = summary.counts else { continue };
         gauge!(FLEET_DEVICES, "fleet" => fleet.clone(), "state" => "online").set(online as f64);
         gauge!(FLEET_DEVICES, "fleet" => fleet.clone(), "state" => "offline").set(offline as f64);
         gauge!(FLEET_DEVICES, "fleet" => fleet.clone(), "state" => "never_connected").set(never_connected as f64);
+
         for (rule, alerts) in &summary.rules {
             let AlertCounts { open, muted } = alerts_of(alerts);
             let others = open.saturating_sub(muted);

@@ -69,15 +69,18 @@ fn check(input: &[u8], decode: Decode) -> Result<u64, String> {
         }
         _ => {}
     }
+
     let known = FeedMetadata { partitions: 2, history: "h".to_owned() };
     let text = query.unwrap_or(path);
     let position = TokenCodec::new(&known).decode(text);
+
     // As much as is known of what was not made here: it bears no check sum.
     if let Ok(positions) = &position
         && TokenCodec::new(&known).encode(positions) != text
     {
         return Err(format!("{text:?} is a token, and not as it is written"));
     }
+
     let place = cursor::decode("c", &ClientListQuery::default(), text);
     let outcome = (
         Route::from_path(path).map(|route| format!("{route:?}")),
@@ -87,6 +90,7 @@ fn check(input: &[u8], decode: Decode) -> Result<u64, String> {
         format!("{:?}", PublishParameters::parse(query, BYTES_MAX).map(|given| given.qos)),
         (position.is_ok(), place.is_ok()),
     );
+
     Ok(shape(outcome))
 }
 

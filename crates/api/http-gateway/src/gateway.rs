@@ -73,6 +73,7 @@ impl Gateway {
         if config.http.is_none() && config.https.is_none() && config.admin.is_none() {
             return Err(GatewayError::NoListener);
         }
+
         let certificates = [config.https.as_ref().map(|(_, shown)| shown.clone()), config.admin_tls.clone()];
         let has_admin_tls = config.admin_tls.is_some();
         let (sender, receiver) = mpsc::sync_channel(1);
@@ -80,16 +81,19 @@ impl Gateway {
             .name("http-gateway".into())
             .spawn(move || System::new().block_on(run(config, probes, parts, sender)))
             .map_err(|error| GatewayError::Thread(error.to_string()))?;
+
         let (addresses, handles) = receiver
             .recv()
             .map_err(|_| GatewayError::Thread("the thread exited before it opened its listeners".into()))??;
         let [http, https, admin] =
             [addresses.http, addresses.https, addresses.admin].map(|one| one.map(tracing::field::display));
         tracing::info!(http, https, admin, "HTTP gateway is listening");
+
         if let Some(admin) = addresses.admin {
             let scheme = if has_admin_tls { "https" } else { "http" };
             tracing::info!("the console is at {scheme}://{admin}/");
         }
+
         Ok(Gateway {
             addresses,
             running: Mutex::new(Some(RunningServers { handles, thread })),
@@ -116,6 +120,7 @@ impl Gateway {
         for stopping in handles.iter().map(|handle| handle.stop(true)).collect::<Vec<_>>() {
             stopping.await;
         }
+
         let joined = tokio::task::spawn_blocking(move || thread.join()).await;
         if !matches!(joined, Ok(Ok(()))) {
             tracing::error!("the HTTP gateway thread did not exit cleanly");
@@ -151,10 +156,12 @@ async fn run(
             return;
         }
     };
+
     let handles = servers.iter().map(Server::handle).collect();
     if sender.send(Ok((addresses, handles))).is_err() {
         return;
     }
+
     for outcome in futures_util::future::join_all(servers).await {
         if let Err(error) = outcome {
             tracing::error!(%error, "HTTP server exited with an error");
@@ -171,12 +178,14 @@ fn open(
     let data_plane = factory.clone();
     let http = config.http.map(open_listener).transpose()?;
     let https = config.https.map(|(listen, tls)| Ok::<_, GatewayError>((open_listener(listen)?, tls))).transpose()?;
+
     let admin = config.admin.map(open_listener).transpose()?;
     let addresses = Addresses {
         http: http.as_ref().map(|(_, address)| *address),
         https: https.as_ref().map(|((_, address), _)| *address),
         admin: admin.as_ref().map(|(_, address)| *address),
     };
+
     let settings = PortSettings {
         kind: SocketKind::Http,
         workers: match config.workers {
@@ -188,16 +197,19 @@ fn open(
         request_head_timeout: config.request_head_timeout,
         shutdown_timeout: config.shutdown_timeout,
     };
+
     let http: Option<Listener> = http.map(|(listener, _)| (listener, None));
     let https: Option<Listener> = https.map(|((listener, _), certificates)| (listener, Some(certificates)));
     let listeners: Vec<Listener> = http.into_iter().chain(https).collect();
     let mut servers = Vec::new();
+
     if !listeners.is_empty() {
         let failures = HandshakeFailures { listener: "listeners.https", deps: Arc::clone(&parts) };
         servers.push(
             server::build(settings, &config.files, listeners, failures, factory).map_err(GatewayError::Listener)?,
         );
     }
+
     if let Some((listener, _)) = admin {
         let factory = AdminFactory { data_plane, probes, files: config.files.clone() };
         let settings =
@@ -208,6 +220,7 @@ fn open(
             server::build(settings, &config.files, listeners, failures, factory).map_err(GatewayError::Listener)?,
         );
     }
+
     Ok(StartedServers { addresses, servers })
 }
 

@@ -145,11 +145,13 @@ impl RequestMetrics {
             QUESTION_SECONDS,
             "latency of queries other than single-client status queries, from the complete request head, sampled"
         );
+
         describe_counter!(CALLS_TOTAL, "HTTP publish and change requests, by call and HTTP status");
         describe_histogram!(CALL_SECONDS, "latency of HTTP publish and change requests, sampled");
         describe_counter!(DEVICE_CALLS_TOTAL, "device calls made on this node, by result and reason");
         describe_gauge!(DEVICE_CALLS_PENDING, "device calls whose caller is waiting on this node");
         describe_gauge!(LONG_POLLS_WAITING, "long polls in progress");
+
         RequestMetrics {
             batch: EndpointMetrics::for_query("batch"),
             presence: EndpointMetrics::for_query("presence"),
@@ -180,6 +182,7 @@ impl RequestMetrics {
             Route::KeepAlive => &self.keep_alive,
             Route::Status => return self.record_long_poll_response(status),
         };
+
         query.by_code[status_index(status)].increment(1);
         if should_sample(&query.sampled_at, began) {
             query.seconds.record(began.elapsed());

@@ -64,6 +64,7 @@ mod tests {
             three.is_some() && permits.try_acquire_many(3).is_none() && permits.try_acquire_many(usize::MAX).is_none()
         );
         assert!(permits.try_acquire_many(2).is_some(), "what did not fit took nothing");
+
         drop(three);
         assert!(permits.try_acquire_many(5).is_some());
     }

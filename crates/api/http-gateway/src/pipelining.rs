@@ -27,10 +27,12 @@ pub(crate) async fn pace(mut dispatcher: impl Future<Output = ()> + Unpin, take_
         if let Some(timer) = &mut pause {
             ready!(timer.poll_unpin(context));
         }
+
         pause = None;
         if dispatcher.poll_unpin(context).is_ready() {
             return Poll::Ready(());
         }
+
         if take_progress() {
             idle_polls = 0;
             stalled_since = None;
@@ -40,6 +42,7 @@ pub(crate) async fn pace(mut dispatcher: impl Future<Output = ()> + Unpin, take_
             let length = stalled_since.get_or_insert_with(Instant::now).elapsed() / PAUSE_DIVISOR;
             pause = (length >= PAUSE_MIN).then(|| Box::pin(sleep(length.min(PAUSE_MAX))));
         }
+
         Poll::Pending
     })
     .await;
@@ -57,12 +60,15 @@ mod tests {
         let dispatcher = poll_fn(|context| {
             context.waker().wake_by_ref();
             polls += 1;
+
             if polls <= IDLE_POLLS_MAX + 2 {
                 stalled_at = Instant::now();
             }
+
             late_polls += u32::from(stalled_at.elapsed() > PAUSE_MAX);
             if stalled_at.elapsed() > PAUSE_MAX * 4 { Poll::Ready(()) } else { Poll::Pending }
         });
+
         pace(dispatcher, || false).await;
         assert!(late_polls < 20, "{late_polls}");
     }

@@ -75,6 +75,7 @@ impl Route {
         if status_segment(path).is_some() {
             return Some(Route::Status);
         }
+
         match path {
             "/client-ids/status" => Some(Route::Batch),
             "/clients" => Some(Route::Clients),
@@ -178,6 +179,7 @@ mod tests {
     fn a_route_handles_the_methods_that_it_announces() {
         for route in ROUTES {
             assert!(!route.handles_method(&Method::OPTIONS));
+
             for method in [Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE] {
                 assert_eq!(
                     route.handles_method(&method),
@@ -194,6 +196,7 @@ mod tests {
             Route::from_path(path)
                 .map(|route| [Method::GET, Method::HEAD, Method::POST].map(|m| route.handles_method(&m)))
         };
+
         assert_eq!(of("/presence/events"), Some([true, true, false]));
         assert_eq!(of("/clients/a/presence"), Some([true, true, false]));
         assert_eq!(of("/client-id/a/status"), Some([true, true, true]));

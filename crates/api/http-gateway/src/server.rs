@@ -86,6 +86,7 @@ where
         .max_concurrent_connections(slots_per_worker)
         .shutdown_timeout(settings.shutdown_timeout.as_secs().max(1))
         .disable_signals();
+
     for (listener, certificates) in listeners {
         let limit = Arc::clone(&limit);
         let handlers = handlers.clone();
@@ -97,6 +98,7 @@ where
                 let signal = signal.clone();
                 WhenWoken::new(async move { signal.notified().await }).boxed_local()
             });
+
             Acceptor::start(
                 settings,
                 Arc::clone(&limit),
@@ -106,10 +108,12 @@ where
                 shutdown,
             )
         };
+
         let name = listener.local_addr()?.to_string();
         builder = builder
             .listen(name, listener, move || fn_factory::<_, (), Acceptor, TcpStream, _, ()>(start_worker.clone()))?;
     }
+
     Ok(builder.run())
 }
 
@@ -171,8 +175,10 @@ impl Acceptor {
                 }
                 response.map_body(|_, body| TrackedBody::new(body, busy))
             };
+
             Service::<Request>::call(&*handler, request).map_ok(track)
         };
+
         let certificate_failures = failures.clone();
         let factory = HttpService::<Stream, _, TrackedBody>::build()
             .graceful_shutdown_signal(shutdown)
@@ -195,6 +201,7 @@ impl Acceptor {
             .finish::<_, TrackedBody>(fn_service::<_, _, Request, Response<TrackedBody>, actix_web::Error, ()>(
                 respond,
             ));
+
         let http = ServiceFactory::<Established>::new_service(&factory, ()).await?;
         let serve_http: ServeHttp = Rc::new(move |established: Established| {
             Service::<Established>::call(&http, established).map(drop).boxed_local()
@@ -210,6 +217,7 @@ impl Acceptor {
             }
             return;
         };
+
         // Biased, so that a request that has just arrived prevents the eviction.
         tokio::select! {
             biased;
@@ -222,18 +230,22 @@ impl Acceptor {
 
     async fn handshake(&self, tls: &TlsAcceptor, socket: TrackedSocket, peer: Option<SocketAddr>) -> Option<Stream> {
         let deadline = Instant::now() + self.handshake_timeout;
+
         // Silent sockets, such as health checks, must neither use up the permits nor be recorded.
         timeout_at(deadline, socket.wait_for_input()).await.ok()?.ok()?;
+
         let connection = Rc::clone(&socket.connection);
         let accept = async {
             let _permit = self.handshakes.acquire().await.map_err(io::Error::other)?;
             tls.accept(socket).await
         };
+
         match timeout_at(deadline, accept).await {
             Ok(Ok(stream)) => return Some(Box::new(EndOfInput { stream, connection })),
             Ok(Err(error)) => self.failures.record(peer, &handshake_failures::explain(&error)),
             Err(_) => self.failures.record(peer, "it timed out"),
         }
+
         None
     }
 
@@ -249,6 +261,7 @@ impl Acceptor {
             }
             None => Box::new(EndOfInput { connection: Rc::clone(&socket.connection), stream: socket }),
         };
+
         let is_http_2 = stream.parts().1.is_some_and(|session| session.alpn_protocol() == Some(ALPN_HTTP_2));
         let protocol = if is_http_2 { Protocol::Http2 } else { Protocol::Http1 };
         let dispatcher = (self.serve_http)((stream, protocol, peer));

@@ -46,9 +46,11 @@ pub(super) async fn history(call: &Call<'_>) -> Result<Response<Bytes>, Problem>
     let search = searchable(parameters.get("search").unwrap_or_default());
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let mut records = call.in_runtime(call.deps.alarms.history()).await;
+
     // A search of the hidden text would reveal it.
     records.iter_mut().for_each(|record| redact(call, &mut record.alarm));
     records.retain(|record| contains(&record.alarm, &search));
+
     // The cursor counts the older alarms, so that new ones do not shift the pages.
     let total = records.len() as u64;
     let remaining = after.unwrap_or(total).min(total);

@@ -47,10 +47,12 @@ const ID_DIGITS: usize = 32;
 pub(super) fn token_caller(worker: &Worker, request: &Request) -> Option<Result<Caller, Problem>> {
     let token = worker.backup_token.as_deref()?;
     let (scheme, given) = request.head().headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+
     // The time to compare hashes reveals nothing about the token.
     if !scheme.eq_ignore_ascii_case("bearer") || Sha256::digest(given.trim()) != Sha256::digest(token) {
         return None;
     }
+
     let account = Account { origin: AccountOrigin::ApiToken, ..Account::new(TOKEN_CALLER, Role::Client) };
     Some(Caller::from_account(&worker.deps, Arc::new(account), source_address(request)))
 }
@@ -77,15 +79,18 @@ pub(super) async fn take(call: &Call<'_>, request: &mut Request) -> Result<Respo
     if request.method() == Method::HEAD {
         return Ok(into_buffered(download_response(StatusCode::OK)));
     }
+
     call.record_audit(AuditAction::TakeBackup, "", "").await.map_err(|problem| match problem {
         Problem::NO_QUORUM => {
             problem.with_detail("a backup needs a quorum; check that a majority of the nodes is running")
         }
         other => other,
     })?;
+
     let future = pin!(call.deps.backups.create_backup());
     let mut pieces = InRuntime { runtime: &call.deps.runtime, future }.await?;
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
+
     // The task exits when the file is complete or the response is dropped.
     let _task = call.deps.runtime.spawn(async move {
         while let Some(piece) = pieces.next().await
@@ -136,6 +141,7 @@ pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Re
             return Err(error.into());
         }
     };
+
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let backups = Arc::clone(&call.deps.backups);
     let by = call.caller.name().to_owned();
@@ -144,6 +150,7 @@ pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Re
         .deps
         .runtime
         .spawn(async move { backups.restore(Box::new(UploadStream(receiver)), options, &by, &source).await });
+
     forward_upload(&mut payload, sender).await;
     let done = restoring.await.map_err(|_| Problem::from(RestoreError::Unavailable))?;
     let restored = match done {
@@ -153,6 +160,7 @@ pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Re
             return Err(error.into());
         }
     };
+
     let rollcall_contracts::RestoreSummary {
         backup,
         cluster,
@@ -164,6 +172,7 @@ pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Re
         device_identities,
         warnings,
     } = restored;
+
     Ok(json(
         StatusCode::OK,
         &Restored {

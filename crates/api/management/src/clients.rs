@@ -75,6 +75,7 @@ pub(super) async fn kick(call: &Call<'_>, text: &str) -> Result<Response<Bytes>,
         }
         other => other,
     })?;
+
     let and_session = match parameters.get("delete_session") {
         None | Some("false") => false,
         Some("true") => true,
@@ -82,6 +83,7 @@ pub(super) async fn kick(call: &Call<'_>, text: &str) -> Result<Response<Bytes>,
     };
     let deed = if and_session { AuditAction::DeleteSession } else { AuditAction::KickClient };
     call.record_audit(deed, client_id.as_str(), "").await?;
+
     let future = pin!(call.deps.clients.kick(&client_id, and_session));
     InRuntime { runtime: &call.deps.runtime, future }.await?;
     Ok(condition::no_content())

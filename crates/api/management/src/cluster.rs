@@ -21,6 +21,7 @@ pub(super) fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let members = membership.members();
     let leader = membership.leader();
     let leader = members.iter().find(|member| Some(member.id) == leader).map(|member| member.name.0.clone());
+
     let ClusterHealth { missing_quorum, missing_redundancy } = membership.health();
     let missing: BTreeMap<_, _> = missing_redundancy.into_iter().map(|(node, why)| (node.0.to_string(), why)).collect();
     let cluster = Cluster {
@@ -37,5 +38,6 @@ pub(super) fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         formed_at: facts.formed_at.0,
         members: members.into_iter().map(node_response).collect(),
     };
+
     Ok(json(StatusCode::OK, &cluster))
 }

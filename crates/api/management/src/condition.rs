@@ -64,13 +64,16 @@ pub(super) fn json_with_etag(
         status == StatusCode::OK
             && tags.split(',').any(|one| parse_etag(one.trim().trim_start_matches("W/")) == Some(tag))
     });
+
     let mut response = match has_it {
         true => Response::with_body(StatusCode::NOT_MODIFIED, Bytes::new()),
         false => json(status, object),
     };
+
     if let Ok(tag) = HeaderValue::from_str(&format!("\"{tag:016x}\"")) {
         response.headers_mut().insert(ETAG, tag);
     }
+
     response
 }
 
@@ -96,7 +99,9 @@ mod tests {
     fn a_condition_is_read_from_its_header() {
         let tag = "\"00000000000000ff\"";
         let none = "If-None-Match";
+
         type Case<'a> = (&'a [(&'a str, &'a str)], Result<Condition, Problem>);
+
         let cases: [Case<'_>; 12] = [
             (&[], Ok(Condition::Always)),
             (&[("If-Match", "*")], Ok(Condition::Present)),
@@ -111,9 +116,11 @@ mod tests {
             (&[("If-Match", "*"), (none, "*")], Err(Problem::BAD_PRECONDITION)),
             (&[("If-Match", tag), ("If-Match", tag)], Err(Problem::BAD_PRECONDITION)),
         ];
+
         for (headers, expected) in cases {
             assert_eq!(read(headers), expected, "{headers:?}");
         }
+
         let many = vec![tag; CONDITION_TAGS_MAX + 1].join(",");
         assert_eq!(read(&[("If-Match", &many)]), Err(Problem::BAD_PRECONDITION));
     }

@@ -43,9 +43,11 @@ fn build() -> Value {
             for status in ERRORS {
                 operation["responses"][status.as_str()] = problem(status.canonical_reason().unwrap_or_default());
             }
+
             if route.scopes().is_empty() {
                 operation["security"] = json!([{"basic": []}]);
             }
+
             for method in [Method::GET, Method::POST].iter().filter(|method| route.handles_method(method)) {
                 let method = method.as_str().to_ascii_lowercase();
                 operation["operationId"] = json!(format!("{method}_{name}"));
@@ -53,8 +55,10 @@ fn build() -> Value {
             }
         }
     }
+
     let mut schemas = Map::new();
     collect_schemas(&paths, &management["components"]["schemas"], &mut schemas);
+
     let mut info = management["info"].clone();
     info["title"] = json!("Rollcall data");
     info["description"] = json!("Any node can serve a request. A query is linearizable, or fails with 503.");
@@ -71,6 +75,7 @@ fn collect_schemas(value: &Value, all: &Value, used: &mut Map<String, Value>) {
     {
         collect_schemas(&all[name], all, used);
     }
+
     match value {
         Value::Object(fields) => fields.values().for_each(|field| collect_schemas(field, all, used)),
         Value::Array(items) => items.iter().for_each(|item| collect_schemas(item, all, used)),
@@ -87,6 +92,7 @@ fn endpoints(route: Route, management: &Value) -> Vec<Endpoint> {
         FleetView::Flapping => shared("/fleets/{name}/flapping", "fleet_flapping"),
         FleetView::Alerts => shared("/alerts", "alerts"),
     };
+
     match route {
         Route::Status => vec![("/client-id/{id}/status", "status", status())],
         Route::Batch => vec![("/client-ids/status", "status_batch", batch())],
@@ -121,12 +127,14 @@ fn status() -> Value {
         "Rollcall-Epoch": header("integer", "the epoch of the last claim, if one is recorded"),
         "Rollcall-Node": header("string", "the node that has the connection, if the client is online"),
     });
+
     let parameters = [
         device(),
         query("wait", integer(0, 60), "wait up to this many seconds for the state in `for`"),
         query("for", json!({"type": "string", "enum": ["online", "offline"]}), "needs `wait`"),
         caller(),
     ];
+
     json!({"summary": "Returns whether a client is online.", "parameters": parameters, "responses": {"200": success}})
 }
 
@@ -157,6 +165,7 @@ fn publish() -> Value {
         query("CorrelationData", of_type("string"), "MQTT 5 Correlation Data"),
         query("MessageExpiryInterval", integer(0, u64::from(u32::MAX)), "the message's lifetime in seconds"),
     ];
+
     let headers = json!({
         "X-Message-Id": header("string", "the message's unique id"),
         "Rollcall-Matched": header("boolean", "false if the message has no recipient"),
@@ -175,11 +184,13 @@ fn call() -> Value {
         query("timeout_ms", integer(1, CALL_TIMEOUT_MS_MAX), "the deadline of the whole call; 10000 by default"),
         query("wait", of_type("boolean"), "wait for the device to connect and subscribe"),
     ];
+
     let responses = json!({
         "200": body::<CallResult>("answered, or acknowledged with `until=ack`"),
         "409": body::<CallResult>("not sent, so a retry is safe"),
         "504": body::<CallResult>("not completed, but the device may have run the command"),
     });
+
     message_operation("Sends a message to one client, and waits for its PUBACK or reply.", parameters, responses)
 }
 
@@ -204,6 +215,7 @@ fn message_operation(summary: &str, mut parameters: Vec<Value>, responses: Value
         query("UserProp.1.Key", of_type("string"), "the name of a user property; other numbers add more"),
         query("UserProp.1.Value", of_type("string"), "the value of that property"),
     ]);
+
     let content = json!({"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}});
     let payload = json!({"description": "the payload, which may be empty", "content": content});
     json!({"summary": summary, "parameters": parameters, "requestBody": payload, "responses": responses})
@@ -270,11 +282,13 @@ mod tests {
             let route = Route::from_path(path).unwrap();
             routes.insert(route);
             views.extend(fleet_path(path).map(|(view, _)| view));
+
             for method in [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE] {
                 let success = &item[method.as_str().to_ascii_lowercase()]["responses"]["200"];
                 assert_eq!(success.is_object(), route.handles_method(&method), "{method} {path}");
             }
         }
+
         assert_eq!(routes, BTreeSet::from(ROUTES));
         assert!(FLEET_VIEWS.iter().all(|view| views.contains(view)), "{views:?}");
     }

@@ -29,10 +29,12 @@ pub(crate) async fn kick(call: &Call<'_>, request: &mut Request) -> Result<Respo
     if !(1..=CLIENTS_MAX).contains(&client_ids.len()) {
         return Err(Problem::bad_json(BODY_ERROR));
     }
+
     let mut ids = BTreeSet::new();
     for (position, text) in client_ids.iter().enumerate() {
         ids.insert(path_client_id(call, text).map_err(|problem| problem.with_position(position))?);
     }
+
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let action = if delete_session { AuditAction::DeleteSession } else { AuditAction::KickClient };
     call.record_audit(action, &client_ids.join(", "), &format!("batch of {}", ids.len())).await?;
@@ -44,6 +46,7 @@ async fn kick_all(clients: &dyn ClientControl, mut pending: BTreeSet<ClientId>, 
         let result = clients.kick(&id, delete_session).await;
         (id, result)
     };
+
     let mut results = stream::iter(pending.clone()).map(kick_one).buffer_unordered(CONCURRENCY);
     let deadline = tokio::time::Instant::now() + BATCH_TIMEOUT;
     let mut kicked = 0;
@@ -56,5 +59,6 @@ async fn kick_all(clients: &dyn ClientControl, mut pending: BTreeSet<ClientId>, 
         }
         pending.remove(&id);
     }
+
     Kicks { kicked, skipped, unconfirmed: pending.iter().map(|id| id.as_str().to_owned()).collect() }
 }

@@ -35,6 +35,7 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request) -> Result<Respon
     if wanted.directives.len() > DIRECTIVES_BYTES_MAX || level.set(&wanted.directives).is_err() {
         return Err(Problem::invalid("bad_log_level", LEVEL_ERROR));
     }
+
     // Apply the change even if the audit record fails: an operator needs more logs most when there is no quorum.
     let node = call.deps.membership.local_node_name();
     let recorded = call.record_audit(AuditAction::SetLogLevel, &node.0, &wanted.directives).await.is_ok();

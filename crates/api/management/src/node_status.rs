@@ -25,6 +25,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
             None => all.unanswered.push(name),
         }
     }
+
     Ok(json(StatusCode::OK, &all))
 }
 
@@ -43,10 +44,12 @@ pub(super) async fn settings(call: &Call<'_>) -> Result<Response<Bytes>, Problem
         Some(name) if membership.members().iter().any(|member| member.name.0 == name) => name.to_owned(),
         Some(_) => return Err(Problem::UNKNOWN_NODE_PARAMETER),
     };
+
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let Some(settings) = call.in_runtime(call.deps.nodes.settings(&node)).await else {
         return Err(Problem::unavailable("node_unreachable", NO_RESPONSE_ERROR));
     };
+
     let settings = settings.into_iter().map(setting_response).collect();
     Ok(json(StatusCode::OK, &api::NodeSettings { node, settings }))
 }

@@ -81,21 +81,25 @@ impl Modify for CommonFields {
         let scheme = |scheme| SecurityScheme::Http(Http::new(scheme));
         components.add_security_scheme("basic", scheme(HttpAuthScheme::Basic));
         components.add_security_scheme("token", scheme(HttpAuthScheme::Bearer));
+
         let none: [&str; 0] = [];
         document.security =
             Some(vec![SecurityRequirement::new("basic", none), SecurityRequirement::new("token", none)]);
+
         for (path, item) in &mut document.paths.paths {
             let below = path.strip_prefix(crate::path::PREFIX).unwrap_or_default().to_owned();
             for (method, operation) in operations(item) {
                 let name = below.replace(['/', '-'], "_").replace(['{', '}'], "");
                 operation.operation_id = Some(format!("{}_{name}", method.as_str().to_ascii_lowercase()));
                 operation.tags = below.split('/').next().map(|tag| vec![tag.to_owned()]);
+
                 if let Some(route) = ROUTES.iter().find(|route| route.path == below && route.method == method) {
                     operation.description = Some(describe_access(route));
                 } else {
                     operation.description = Some("Needs no credentials.".to_owned());
                     operation.security = Some(Vec::new());
                 }
+
                 // A search needs all members to be upgraded.
                 let conflict =
                     (below.starts_with("search/") || below == "slow-subscribers").then_some(StatusCode::CONFLICT);
@@ -119,6 +123,7 @@ fn describe_access(route: &Route) -> String {
         true => "Denies scoped tokens".to_owned(),
         false => format!("A scoped token needs {}", names.join(" or ")),
     };
+
     let fleets = if is_own || route.has(Flag::Fleets) { " Serves credentials that are limited to fleets." } else { "" };
     format!("Role `{}` or above. {scopes}.{fleets}", resources::role_name(route.role))
 }
@@ -131,6 +136,7 @@ fn error_statuses(method: &Method, operation: &Operation) -> Vec<StatusCode> {
             RefOr::Ref(_) => None,
         })
     };
+
     let names_something = parameters().any(|parameter| parameter.parameter_in == ParameterIn::Path);
     let changes = *method != Method::GET;
     let mut statuses = vec![
@@ -139,26 +145,33 @@ fn error_statuses(method: &Method, operation: &Operation) -> Vec<StatusCode> {
         StatusCode::TOO_MANY_REQUESTS,
         StatusCode::SERVICE_UNAVAILABLE,
     ];
+
     if changes || parameters().next().is_some() {
         statuses.push(StatusCode::BAD_REQUEST);
     }
+
     // The history may be off, and a time range may be invalid.
     let searches_history = parameters().any(|parameter| parameter.name == "to");
     if names_something || searches_history || operation.responses.responses.contains_key("404") {
         statuses.push(StatusCode::NOT_FOUND);
     }
+
     if changes {
         statuses.push(StatusCode::CONFLICT);
     }
+
     if changes || searches_history {
         statuses.push(StatusCode::UNPROCESSABLE_ENTITY);
     }
+
     if parameters().any(|parameter| parameter.name == "If-Match") {
         statuses.push(StatusCode::PRECONDITION_FAILED);
     }
+
     if operation.request_body.is_some() {
         statuses.extend([StatusCode::REQUEST_TIMEOUT, StatusCode::PAYLOAD_TOO_LARGE]);
     }
+
     statuses
 }
 
@@ -178,6 +191,7 @@ pub(super) fn respond(method: &Method, path: &str) -> Option<Response<Bytes>> {
         DOCUMENT_PATH => ("application/json", DOCUMENT_JSON.clone()),
         _ => return None,
     };
+
     Some(match *method {
         Method::GET | Method::HEAD => uncached_response(StatusCode::OK, content_type, body),
         _ => Problem::method_not_allowed(READ_METHODS).response(),
@@ -199,6 +213,7 @@ mod tests {
         if std::env::var("ROLLCALL_TEST_REWRITE").is_ok_and(|value| value == "1") {
             std::fs::write(path, &expected).unwrap();
         }
+
         let found = std::fs::read_to_string(path).unwrap();
         assert!(found == expected, "{path} is out of date; run the tests once with ROLLCALL_TEST_REWRITE=1");
     }
@@ -213,6 +228,7 @@ mod tests {
                 described.insert((below.clone(), method.to_string()));
             }
         }
+
         let mut served =
             BTreeSet::from(sign_in::public::STEPS.map(|(method, path, _)| (path.to_owned(), method.to_owned())));
         for route in ROUTES.iter() {
@@ -226,6 +242,7 @@ mod tests {
         let document: serde_json::Value = serde_json::from_slice(&DOCUMENT_JSON).unwrap();
         assert_eq!(document["openapi"], "3.1.0");
         assert_eq!(document["info"]["version"], env!("CARGO_PKG_VERSION"));
+
         let mut ids = BTreeSet::new();
         for item in document["paths"].as_object().unwrap().values() {
             for operation in item.as_object().unwrap().values() {
@@ -236,6 +253,7 @@ mod tests {
                 assert!(ids.insert(id.clone()), "{id} is there twice");
             }
         }
+
         // What is referred to is there.
         let text = String::from_utf8(DOCUMENT_JSON.to_vec()).unwrap();
         for part in text.split("\"#/components/schemas/").skip(1) {

@@ -25,6 +25,7 @@ pub(crate) fn match_path<'p>(pattern: &str, path: &'p str) -> Option<[&'p str; 2
             *free.next()? = segment;
         }
     }
+
     segments.next().is_none().then_some(names)
 }
 

@@ -24,6 +24,7 @@ pub(super) fn quota(call: &Call<'_>) -> Response<Bytes> {
         granted: part.granted,
         demand: part.demand,
     };
+
     let limit = |LimitView { name, limit, shares }: &LimitView| Limit {
         name: (*name).to_owned(),
         limit: *limit,
@@ -31,6 +32,7 @@ pub(super) fn quota(call: &Call<'_>) -> Response<Bytes> {
         demand: shares.iter().map(|part| u64::from(part.demand)).sum(),
         nodes: shares.iter().map(part).collect(),
     };
+
     let limits = view.limits.iter().map(limit).collect();
     json(StatusCode::OK, &Quota { burst_percent: view.burst_percent, limits })
 }

@@ -36,8 +36,10 @@ pub(super) async fn start(call: &Call<'_>, request: &mut Request) -> Result<Resp
     if !(1..=REBALANCE_RATE_MAX).contains(&rate) {
         return Err(Problem::bad_json(BODY_ERROR));
     }
+
     let detail = format!("rate={rate} include_clean_sessions={include_clean_sessions}");
     call.record_audit(AuditAction::StartRebalance, "connections", &detail).await?;
+
     let status = call.in_runtime(call.deps.rebalancer.start(RebalanceOptions { rate, include_clean_sessions })).await?;
     Ok(respond(StatusCode::ACCEPTED, status))
 }
@@ -73,10 +75,12 @@ fn respond(code: StatusCode, status: RebalanceStatus) -> Response<Bytes> {
         disconnected: progress.disconnected,
         reconnected: progress.reconnected,
     });
+
     let nodes = status.nodes.into_iter().map(|NodeConnections { node, connections, available }| RebalanceNode {
         node,
         connections,
         available,
     });
+
     json(code, &RebalanceResponse { rebalance, nodes: nodes.collect(), unanswered: status.unanswered })
 }

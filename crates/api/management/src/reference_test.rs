@@ -44,10 +44,12 @@ fn calls(cell: &str) -> Vec<(String, String)> {
             }
             None => call,
         };
+
         let path = target.split('?').next().unwrap_or_default();
         let path: Vec<&str> = path.split('/').map(|part| if part.starts_with('{') { "{}" } else { part }).collect();
         found.push((method.to_owned(), path.join("/")));
     }
+
     found
 }
 
@@ -70,11 +72,14 @@ fn the_page_has_every_call_of_the_management_api_with_its_role() {
             documented.insert((method, path, cells[1].clone()));
         }
     }
+
     let of_page: BTreeSet<_> = documented.iter().map(|(method, path, _)| (method.clone(), path.clone())).collect();
     let mut served = BTreeSet::new();
+
     // The page lists the routes of resources once for all kinds.
     let mut of_kind = resource_routes(DynResourceKind::find("sinks").unwrap());
     of_kind.iter_mut().for_each(|route| route.path = route.path.replace("sinks", "{kind}"));
+
     for route in fixed_routes().iter().chain(&of_kind) {
         let method = route.method.as_str();
         let path = &route.path;
@@ -83,6 +88,7 @@ fn the_page_has_every_call_of_the_management_api_with_its_role() {
         let roles =
             documented.iter().find(|(m, p, _)| (m.as_str(), p) == (method, &path)).map(|(.., roles)| roles.as_str());
         assert!(roles.is_some_and(|roles| roles.contains(role.as_str())), "{method} {path}: {role}, not {roles:?}");
+
         served.insert((method.to_owned(), path));
     }
     assert_eq!(of_page, served);
@@ -138,12 +144,15 @@ fn the_page_has_every_code_with_its_status_and_no_other() {
             documented.extend(codes.iter().map(|code| (*status, (*code).to_owned())));
         }
     }
+
     let mut made = BTreeSet::new();
     codes_of(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/src")), &mut made);
     codes_of(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../http-gateway/src")), &mut made);
     assert!(made.len() > 60, "the sources are read as they are written no more: {made:?}");
+
     let missing: Vec<_> = made.difference(&documented).collect();
     assert!(missing.is_empty(), "not on the page: {missing:?}");
+
     let invented: Vec<_> = documented.difference(&made).collect();
     assert!(invented.is_empty(), "only on the page: {invented:?}");
 }

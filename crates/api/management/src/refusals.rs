@@ -18,11 +18,13 @@ const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters
 
 pub(super) fn refusal_response((node, record): (Option<NodeId>, RefusalRecord), names: &NodeNames) -> Refusal {
     let RefusalRecord { refusal, detail } = record;
+
     // A sign-in is recorded with a placeholder for the port.
     let address = match refusal.address.strip_suffix(":0") {
         Some(host) if refusal.cause == "sign_in" => host.trim_matches(['[', ']']).to_owned(),
         _ => refusal.address,
     };
+
     Refusal {
         at: refusal.at_ms,
         times: refusal.times,
@@ -51,6 +53,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let limit = parameters
         .number("limit", 1..=REFUSAL_HISTORY_MAX as u64, "limit must be an integer from 1 to 1000")?
         .unwrap_or(LIMIT_DEFAULT);
+
     // The configured length limit does not apply: an id may have been rejected for exceeding it.
     let client_id = query_client_id(call.query.as_deref(), CLIENT_ID_BYTES_MAX)?;
     let query = RefusalQuery {
@@ -58,6 +61,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         client_id: client_id.map(|id| id.as_str().to_owned()),
         limit: usize::try_from(limit).unwrap_or(usize::MAX),
     };
+
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let found = call.in_runtime(call.deps.refusals.refusals(&query)).await;
     let names = NodeNames::new(call);

@@ -71,10 +71,12 @@ impl<'a> Review<'a> {
         if !self.is_dry_run {
             return InRuntime { runtime: &deps.runtime, future: pin!(deps.access.change(request)) }.await;
         }
+
         let mut scratch = self.scratch.borrow_mut();
         if scratch.is_none() {
             deps.access.inspect_state(&mut |state| *scratch = Some(Box::new(state.clone())));
         }
+
         let state = scratch.as_mut().ok_or(ChangeUnavailable)?;
         let AccessChangeRequest { only_if, change, .. } = request;
         let request = ManagedRequest { by: Actor::default(), request: rand::random(), only_if, change };
@@ -104,9 +106,11 @@ impl<'a> Review<'a> {
         if self.report.get().is_some() || read().is_none() {
             return;
         }
+
         // The previous change may just have been made through another node.
         let future = pin!(async { tokio::time::timeout(CATCH_UP_TIMEOUT, deps.access.catch_up()).await });
         let _may_be_stale = InRuntime { runtime: &deps.runtime, future }.await;
+
         if let Some(changes) = read() {
             self.set_report(check::run(self.worker, changes, timeout).await);
         }

@@ -54,9 +54,11 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
         body::ignore(request).await?;
         return Ok(into_buffered(description));
     }
+
     if let Some(step) = sign_in::public::find(request) {
         return sign_in::public::respond(&thread.worker()?.deps, request, step).await.map(into_buffered);
     }
+
     let tried = request.path().strip_prefix(PREFIX).and_then(|path| path.strip_prefix(DRY_RUN_PREFIX));
     let tried = tried.map(|path| format!("{PREFIX}{path}"));
     let (route, parameters) = routes::find(request.method(), tried.as_deref().unwrap_or(request.path()))?;
@@ -64,19 +66,23 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
     let received_at = Instant::now();
     let access = RouteAccess::new(&worker.deps, route);
     let caller = authorize(worker, request, route, &parameters, received_at).await?;
+
     if route.method != Method::GET && !route.has(Flag::Conditional) {
         condition::reject_preconditions(request)?;
     }
+
     let query = request.uri().query().map(str::to_owned);
     let review = if tried.is_some() { Review::dry_run(worker) } else { Review::new(worker) };
     let call = Call { worker, deps: &worker.deps, caller, access, received_at, query, review };
     if tried.is_some() {
         return dry_run(&call, request, route, parameters).await;
     }
+
     let mut response = (route.handler)(&call, request, parameters).await?;
     if response.status().is_success() {
         check::header::attach(&mut response, call.review.findings());
     }
+
     Ok(response)
 }
 
@@ -92,12 +98,14 @@ async fn authorize(
     {
         return caller;
     }
+
     let timeout = if route.has(Flag::CallTimeout) { device_call::read_timeout(request).await? } else { None };
     let checks = async {
         let account = authenticate(&worker.deps, request).await?;
         route.authorize(&account, parameters)?;
         Caller::from_account(&worker.deps, account, source_address(request))
     };
+
     authorize_with_timeout(received_at, timeout, checks).await
 }
 
@@ -111,6 +119,7 @@ async fn dry_run(
     if !route.has(Flag::DryRun) {
         return Err(NO_DRY_RUN);
     }
+
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let result = (route.handler)(call, request, parameters).await;
     let findings = call.review.findings();
@@ -118,6 +127,7 @@ async fn dry_run(
         true => into_buffered(json(StatusCode::OK, &DryRun { findings: findings.to_vec() })),
         false => result?,
     };
+
     // A resource that is still in use has findings too, for a caller that plans to delete its users first.
     check::header::attach(&mut response, findings);
     Ok(response)

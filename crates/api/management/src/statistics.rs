@@ -29,11 +29,13 @@ pub(super) async fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     if node.is_some_and(|name| !call.deps.membership.members().iter().any(|member| member.name.0 == name)) {
         return Err(Problem::UNKNOWN_NODE_PARAMETER);
     }
+
     let query = StatisticsQuery {
         node: node.map(str::to_owned),
         since_ms: since_ms.unwrap_or_default(),
         range_s: range_s(&parameters)?,
     };
+
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let ClusterStatistics { interval_ms, totals, nodes, history, unanswered } =
         call.in_runtime(call.deps.statistics.collect(&query)).await;
@@ -57,6 +59,7 @@ pub(super) async fn fleet_history(call: &Call<'_>, name: &str) -> Result<Respons
     if call.read_state(|state| state.resources().get(&key).is_none())? || !call.restriction().allows_fleet(name) {
         return Err(Problem::from(FleetError::UnknownFleet));
     }
+
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let found = call.in_runtime(call.deps.statistics.fleet_history(name, range_s)).await;
     let points = found.samples.iter().map(|sample| FleetPoint {
@@ -66,6 +69,7 @@ pub(super) async fn fleet_history(call: &Call<'_>, name: &str) -> Result<Respons
         never_connected: sample.never_connected,
         online_percent: sample.online_percent(),
     });
+
     Ok(json(StatusCode::OK, &FleetHistory { interval_ms: found.interval_ms, history: points.collect() }))
 }
 

@@ -38,9 +38,11 @@ fn type_of(schema: &Value) -> String {
     if let Some(reference) = schema["$ref"].as_str() {
         return reference.replace("#/components/schemas/", "Api.");
     }
+
     if let Some(literals) = union(elements(&schema["enum"]).chain(schema.get("const")).map(Value::to_string)) {
         return literals;
     }
+
     let names = elements(&schema["type"]).chain([&schema["type"]]).filter_map(Value::as_str);
     let own = union(names.map(|name| named_type(name, schema)));
     let variants = union(elements(&schema["oneOf"]).chain(elements(&schema["anyOf"])).map(type_of));

@@ -35,9 +35,11 @@ pub(crate) fn sink(stored: Map<String, Value>, webhook: &GivenWebhook) -> Value 
     sink["type"] = json!("http");
     sink["url"] = json!(webhook.url);
     sink["remark"] = json!(REMARK);
+
     if let Some(headers) = &webhook.headers {
         sink["headers"] = json!(headers);
     }
+
     sink
 }
 
@@ -104,6 +106,7 @@ mod tests {
             let mut rule: RuleSettings = serde_json::from_value(rule("old")).unwrap();
             rule.sql.push_str(suffix);
             assert_eq!(selects_another_rule(name, &rule), expected, "{name}{suffix}");
+
             for test in ["payload.rule='old'", "kind != 'silent' AND ('old' = rule)", "rule IN ('old', 'older')"] {
                 let rule = RuleSettings { sql: rule.sql.replace("payload.rule = 'old'", test), ..rule.clone() };
                 assert_eq!(selects_another_rule(name, &rule), expected, "{name}: {test}{suffix}");
@@ -120,6 +123,7 @@ mod tests {
             let mut body = rule("down");
             let mut resources = Resources::default();
             body[field] = value;
+
             let content = DynResourceKind::of::<RuleKind>().validate(&body).unwrap();
             let put = ResourcePut { key: key.clone(), content, count_max: 1 };
             resources.apply(ResourceChange::Put(put), ClusterTime(0));

@@ -23,6 +23,7 @@ pub fn export(snapshot: &Snapshot) -> Manifest {
     for policy in &snapshot.policies {
         add(POLICIES, &policy.name, policy_fields(policy));
     }
+
     for kind in RESOURCE_KINDS {
         let Some(set) = snapshot.resources.of_kind(kind.path) else { continue };
         let all =
@@ -33,9 +34,11 @@ pub fn export(snapshot: &Snapshot) -> Manifest {
             }
         }
     }
+
     for (name, (role, _)) in &snapshot.users {
         add(USERS, name, object(json!({ ROLE: role })));
     }
+
     Manifest { sections: sections().map(str::to_owned).collect(), entries }
 }
 

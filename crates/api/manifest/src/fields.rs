@@ -37,6 +37,7 @@ pub(crate) fn leaves(fields: &Fields) -> Leaves {
             None => _ = all.insert(path, value.clone()),
         }
     }
+
     all
 }
 

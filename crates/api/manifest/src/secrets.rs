@@ -13,6 +13,7 @@ pub(crate) const LITERAL_SECRET: &str =
 /// Hides all that a viewer cannot read. The placeholder of a URL has its scheme and host as the comment.
 pub(crate) fn hide(kind: &DynResourceKind, fields: &Fields) -> Fields {
     let public = leaves(&kind.public_fields(&body(fields), Role::Viewer));
+
     // The path of this URL is the name of a database, and not a token.
     let is_database = fields.get("type").is_some_and(|kind| kind == "postgres");
     let mut hidden = fields.clone();
@@ -24,6 +25,7 @@ pub(crate) fn hide(kind: &DynResourceKind, fields: &Fields) -> Fields {
             set(&mut hidden, &path, placeholder(origin.unwrap_or_default()));
         }
     }
+
     hidden
 }
 
@@ -39,6 +41,7 @@ pub(crate) fn resolve(
     let mut kept = Vec::new();
     for (path, value) in leaves(&entry.fields) {
         let field = path.join(".");
+
         // A header may be a constant or a template.
         let is_secret = kind.secret_fields.iter().any(|secret| *secret != "headers" && is_within(&field, secret));
         match (as_placeholder(&value), stored_leaves.get(&path)) {
@@ -55,6 +58,7 @@ pub(crate) fn resolve(
             (None, _) => {}
         }
     }
+
     let mut without_secrets = kind.public_fields(&body(&fields), Role::Admin);
     let withheld = kind.keep_omitted_secrets(&mut without_secrets, Some(&body(stored))).withheld;
     for field in kept.into_iter().filter(|field| withheld.iter().any(|secret| is_within(field, secret))) {
@@ -62,6 +66,7 @@ pub(crate) fn resolve(
             "a stored secret is not kept when the type, host, port or options change or TLS is weakened; give it again";
         errors.push(InvalidResource::new(field, problem));
     }
+
     if errors.is_empty() { Ok(fields) } else { Err(errors) }
 }
 

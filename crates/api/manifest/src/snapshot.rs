@@ -79,5 +79,6 @@ pub(crate) fn policy_fields(policy: &Policy) -> Fields {
         "retain" => policy.retain != RetainCondition::Both,
         _ => true,
     });
+
     fields
 }

@@ -48,13 +48,16 @@ fn apply(cluster: &mut Snapshot, text: &str, prune: bool) -> Plan {
     if let Some((_, policies)) = &planned.policies {
         cluster.policies.clone_from(policies);
     }
+
     for batch in planned.batches.iter().chain([&planned.sink_removal]) {
         batch.0.iter().for_each(|(_, change)| cluster.resources.apply(change.clone(), ClusterTime(0)));
         let mut used = cluster.resources.iter().flat_map(|(_, stored)| &stored.content.uses);
         assert!(used.all(|key| cluster.resources.get(key).is_some()));
     }
+
     cluster.now_ms += 1;
     assert_eq!(plan(cluster, text, prune).unwrap().report.changes, []);
+
     planned
 }
 
@@ -82,11 +85,14 @@ fn an_export_of_every_kind_gives_the_same_export_in_another_cluster() {
         let name = if kind.path == "fleets" { "trucks" } else { "out" };
         text += &format!("[{}]\n{name} = {}\n", kind.path, crate::toml_text::inline(&example));
     }
+
     let mut first = cluster(1);
     let mut second = cluster(200);
     assert_eq!(apply(&mut first, &text, true).batches.len(), 1);
+
     let exported = to_toml(&export(&first));
     assert!(!exported.contains(&first.cluster_id) && !exported.contains("hidden"), "{exported}");
+
     apply(&mut second, &exported, true);
     assert_eq!(to_toml(&export(&second)), exported);
     assert_eq!(second.resources.iter().count(), RESOURCE_KINDS.len());
@@ -102,6 +108,7 @@ fn any_text_survives_the_file_with_any_line_ending() {
                 "b": [{text: text}], "c": [u64::MAX, -1, 1e30]});
         manifest.entries[0].name = text.to_owned();
         manifest.entries[0].fields = crate::fields::object(fields);
+
         for ending in ["\n", "\r\n", "\r"] {
             assert!(read(&to_toml(&manifest).replace('\n', ending)).unwrap().manifest == manifest, "{text:?}");
         }
@@ -176,6 +183,7 @@ fn policies_get_the_order_of_the_file_and_a_move_is_one_change() {
         assert_eq!(changed(&apply(&mut cluster, &policies(given), prune)), changes);
         assert!(cluster.policies.iter().map(|policy| &policy.name).eq(order.split(' ')), "{given}");
     }
+
     apply(&mut cluster, "policies = []", true);
     assert!(to_toml(&export(&cluster)).contains("\npolicies = []\n"));
 }
@@ -186,6 +194,7 @@ fn pruning_covers_only_the_chosen_sections_and_deletes_sinks_last() {
     let fleet = "[fleets.f]\nclient_ids = ['*']\n[alert-mutes.m]\nfleet = 'f'\nexpires_at = 1000\n";
     apply(&mut cluster, &format!("{RULE}{SINK}{fleet}"), false);
     assert_eq!(error(&cluster, "[sinks]"), "f:1: sinks.out: cannot be pruned, because rules.all uses it");
+
     let pruned = apply(&mut cluster, "[sinks]\n[rules]\n[alert-mutes]", true);
     assert_eq!((changed(&pruned).as_str(), pruned.batches[0].0.len(), pruned.sink_removal.0.len()), ("all out", 1, 1));
     assert_eq!(pruned.report.warnings, []);
@@ -196,11 +205,13 @@ fn pruning_covers_only_the_chosen_sections_and_deletes_sinks_last() {
 fn a_section_that_has_gone_with_its_last_entry_is_an_error_or_is_pruned_by_name() {
     let mut cluster = cluster(1);
     apply(&mut cluster, &format!("{RULE}{SINK}{}", policies("a")), true);
+
     let prune = |sections: Option<&str>| {
         let manifest = read(SINK).unwrap().manifest;
         let prune_sections = sections.map(|one| vec![one.to_owned()]);
         Plan::new(&cluster, &GivenManifest { manifest, prune: true, prune_sections, ..GivenManifest::default() }, None)
     };
+
     let errors = prune(None).report.errors;
     assert!(errors.iter().map(|error| &error.section).eq(["policies", "rules"]));
     assert!(errors[1].message.ends_with("add an empty [rules]; to keep them, use --prune=sinks"));
@@ -222,6 +233,7 @@ fn overlapping_limits_keep_their_precedence_or_cause_a_warning() {
     let mut cluster = cluster(1);
     assert_eq!(apply(&mut cluster, &limits(1), false).report.warnings, []);
     assert!(export(&cluster).entries.iter().map(|entry| &entry.name).eq(["default_policy", "z", "a", "root"]));
+
     let warnings = apply(&mut cluster, &limits(2), false).report.warnings;
     assert!(
         matches!(&warnings[..], [ManifestFinding { message, .. }] if message.starts_with("z has the same username"))
@@ -250,12 +262,14 @@ fn passwords_are_read_from_a_spreadsheet() {
     let mut input = read("[users]\na = {}\nb = {}").unwrap();
     assert_eq!(input.add_passwords("Password;User Name\r\n\r\n\" x;y\";a\r\nz;other\r\n"), Ok(vec![4]));
     assert_eq!(json!(input.passwords), json!({"a": " x;y"}));
+
     for (text, line) in
         [("a,x", 1), ("user,password\nb,", 2), ("user,password\nb,x\nb,y", 3), ("user,password\na,x", 2)]
     {
         assert!(input.add_passwords(text).unwrap_err().starts_with(&format!("line {line}: ")), "{text}");
     }
     assert_eq!(input.add_passwords("user,password\n\"b   \",y"), Ok(Vec::new()));
+
     let mut input = read("[users]\nb = {}\n' b' = {}").unwrap();
     assert!(input.add_passwords("user,password\n\" b\",y").unwrap_err().contains("space inside its quotes"));
 }

@@ -46,6 +46,7 @@ pub(crate) fn escape(text: &str) -> String {
             c => escaped.push(c),
         }
     }
+
     escaped
 }
 

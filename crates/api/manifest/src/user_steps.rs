@@ -48,6 +48,7 @@ impl UserSteps {
                 true => &mut deleted,
                 false => &mut others,
             };
+
             step.push(GivenUserChange {
                 username: name.clone(),
                 version: target.version.clone(),
@@ -56,6 +57,7 @@ impl UserSteps {
                 delete,
             });
         }
+
         UserSteps { before: batches(deleted), after: [others, admins, caller].into_iter().flat_map(batches).collect() }
     }
 }

@@ -140,6 +140,7 @@ impl AlarmKind {
     #[must_use]
     pub fn makes_node_unready(self) -> bool {
         use AlarmKind as K;
+
         !matches!(
             self,
             K::NodeDown
@@ -174,6 +175,7 @@ impl AlarmKind {
     #[must_use]
     pub fn is_cluster_wide(self) -> bool {
         use AlarmKind as K;
+
         matches!(
             self,
             K::NodeDown

@@ -60,10 +60,12 @@ impl Default for LossLedger {
             Unit::Count,
             "acknowledged messages that a persistent session or sink will not get, by reason"
         );
+
         let account = |reason: LossReason| {
             let lost = counter!(MESSAGES_LOST, "reason" => reason.name());
             (reason, ReasonAccount { lost, dropped: dropped_counter(reason), details: Mutex::default() })
         };
+
         LossLedger { accounts: LossReason::ALL.map(account).into(), hasher: RandomState::new() }
     }
 }
@@ -76,13 +78,16 @@ impl LossLedger {
         if let Some(dropped) = dropped {
             dropped.increment(count);
         }
+
         if let (LossReason::SpoolFull, LossSubject::Sink(sink)) = (loss.reason, &loss.subject) {
             counter!("rollcall_sink_records_total", "sink" => sink.clone(), "result" => "dropped").increment(count);
         }
+
         if loss.is_guaranteed {
             account.lost.increment(count);
             self.record_details(&mut account.details.lock(), loss, count);
         }
+
         dropped.is_some()
     }
 
@@ -96,11 +101,13 @@ impl LossLedger {
                 details.older_clients = std::mem::take(&mut details.clients);
             }
         }
+
         // The alarm takes a few seconds, and the node may stop before that.
         if reason.raises_alarm() && details.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL) {
             details.warned_at = Some(now);
             tracing::warn!(cause = reason.describe(count), "acknowledged messages are being lost");
         }
+
         details.total = details.total + count;
         details.latest = Some(subject);
     }
@@ -121,6 +128,7 @@ impl LossLedger {
             let at_ms = crate::wall_clock_before(at.elapsed()).unix_ms();
             Some(ClientLoss { reason: reason.name().to_owned(), count, at_ms })
         };
+
         self.accounts.iter().filter_map(find).collect()
     }
 }
@@ -135,6 +143,7 @@ impl Details {
 /// Returns the series that counts these losses together with the drops that the guarantee does not cover.
 fn dropped_counter(reason: LossReason) -> Option<Counter> {
     use LossReason as R;
+
     Some(match reason {
         R::QueueFull => counter!(MESSAGES_DROPPED, "reason" => "queue_full"),
         R::Expired => counter!(MESSAGES_DROPPED, "reason" => "expired"),
@@ -179,10 +188,12 @@ mod tests {
         let id = |name: &str| ClientId::new(name).unwrap();
         let record = |reason, name: &str| ledger.record(Loss::of_client(reason, &id(name)), 1);
         record(LossReason::QueueFull, "0");
+
         for number in 0..3 * CLIENTS_MAX {
             record(LossReason::Expired, &number.to_string());
             record(LossReason::Expired, "busy");
         }
+
         assert_eq!(Vec::from_iter(ledger.of_client(&id("0")).into_iter().map(|loss| loss.reason)), ["queue_full"]);
         assert_eq!(ledger.of_client(&id("busy"))[0].count, 3 * CLIENTS_MAX as u64);
     }

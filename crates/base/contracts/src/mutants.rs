@@ -188,10 +188,12 @@ impl Mutant {
         if SIMULATED.get() == Some(self) {
             return true;
         }
+
         #[cfg(feature = "mutants")]
         if *PROCESS_MUTANT == Some(self) {
             return true;
         }
+
         false
     }
 }

@@ -71,12 +71,14 @@ mod tests {
             wakers.borrow_mut().push(context.waker().clone());
             Poll::<()>::Pending
         }));
+
         let mut polls_after = |task: &Arc<Signal>| {
             let waker = Waker::from(Arc::clone(task));
             assert!(Pin::new(&mut future).poll(&mut Context::from_waker(&waker)).is_pending());
             wakers.borrow().len()
         };
         assert_eq!([&first, &first, &second, &second].map(&mut polls_after), [1, 1, 2, 2]);
+
         wakers.borrow()[1].wake_by_ref();
         assert!(second.is_woken.load(Ordering::Acquire));
         assert_eq!([&second, &second].map(&mut polls_after), [3, 3]);

@@ -34,6 +34,7 @@ impl<V> Template<V> {
                 .ok_or_else(|| TemplateError::Unknown { position: position_of(text, offset), name: name.to_owned() }),
             Piece::Unclosed => Err(TemplateError::Unclosed { position: position_of(text, offset) }),
         });
+
         Ok(Template { parts: parts.collect::<Result<_, _>>()? })
     }
 
@@ -67,6 +68,7 @@ impl<V> Template<V> {
                 TemplatePart::Variable(variable) => rendered.push_str(value(variable)?.as_ref()),
             }
         }
+
         Some(rendered)
     }
 
@@ -76,6 +78,7 @@ impl<V> Template<V> {
             TemplatePart::Text(text) => Some(&**text),
             TemplatePart::Variable(variable) => value(variable),
         };
+
         let length = self.parts.iter().try_fold(0_usize, |sum, part| Some(sum.saturating_add(text_of(part)?.len())))?;
         let mut rendered = String::with_capacity(length.min(bytes_max));
         for part in &self.parts {
@@ -86,6 +89,7 @@ impl<V> Template<V> {
                 break;
             }
         }
+
         Some(rendered)
     }
 }
@@ -105,6 +109,7 @@ pub(crate) fn pieces(text: &str) -> impl Iterator<Item = (usize, Piece<'_>)> {
         if rest.is_empty() {
             return None;
         }
+
         let offset = text.len() - rest.len();
         let (piece, after) = match rest.strip_prefix("${").map(|inside| inside.split_once('}')) {
             Some(Some((name, after))) => (Piece::Placeholder(name), after),
@@ -114,6 +119,7 @@ pub(crate) fn pieces(text: &str) -> impl Iterator<Item = (usize, Piece<'_>)> {
                 (Piece::Text(literal), after)
             }
         };
+
         rest = after;
         Some((offset, piece))
     })

@@ -89,9 +89,11 @@ impl Variable {
                 (name, parse_offset(from.trim())?, to)
             }
         };
+
         if to.is_some_and(|to| to < from) {
             return None;
         }
+
         let field = match name {
             "ClientId" | "clientId" | "clientid" => Field::ClientId,
             "Username" | "username" => Field::Username,
@@ -105,6 +107,7 @@ impl Variable {
                 _ => return None,
             },
         };
+
         Some(Variable { field, from, to })
     }
 
@@ -148,11 +151,13 @@ impl<'a> ClientInfo<'a> {
                 of_certificate(|fields| fields.serial_number.as_deref().filter(|_| !fields.is_name_only()))
             }
         }?;
+
         let from = byte_offset(value, variable.from)?;
         let to = match variable.to {
             None => value.len(),
             Some(to) => byte_offset(value, to)?,
         };
+
         value.get(from..to)
     }
 }
@@ -202,6 +207,7 @@ mod tests {
         ] {
             assert_eq!(value(text, &values), expected, "{text}");
         }
+
         let without = ClientInfo { certificate: None, ..values };
         assert_eq!(value("Certificate.Subject.CommonName", &without), None);
     }

@@ -91,6 +91,7 @@ impl<S: Ord, O> FilterTable<S, O> {
         if self.subscriber_slots[end as usize].add(session, options) {
             return None;
         }
+
         self.subscriptions += 1;
         Some(node)
     }
@@ -124,6 +125,7 @@ impl<S: Ord, O> FilterTable<S, O> {
         if self.is_empty() {
             return;
         }
+
         self.filters.for_each_match(topic, |slot| {
             if slot != NONE {
                 visit(MatchedFilter(slot));
@@ -151,9 +153,11 @@ impl<S: Ord, O> FilterTable<S, O> {
                 self.for_each_match(filter, |session, _| found = found || test(session));
             }
         }
+
         if found || patterns.is_empty() {
             return found;
         }
+
         self.filters.any_filter(|levels, slot| {
             if patterns.iter().any(|pattern| overlaps(pattern, levels))
                 && let Some(subscribers) = self.subscriber_slots.get(slot as usize)

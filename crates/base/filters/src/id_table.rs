@@ -19,6 +19,7 @@ impl IdTable {
         if self.slots.is_empty() {
             return None;
         }
+
         let mut at = self.ideal_slot(hash);
         loop {
             match self.slots[at] {
@@ -38,6 +39,7 @@ impl IdTable {
                 self.insert_hashed(id, hash_of(id));
             }
         }
+
         self.insert_hashed(id, hash_of(id));
         self.len += 1;
     }
@@ -47,6 +49,7 @@ impl IdTable {
         if self.slots.is_empty() {
             return;
         }
+
         let mut at = self.ideal_slot(hash_of(id));
         while self.slots[at] != id {
             if self.slots[at] == NONE {
@@ -54,6 +57,7 @@ impl IdTable {
             }
             at = self.next(at);
         }
+
         self.len -= 1;
         let mut hole = at;
         loop {
@@ -62,6 +66,7 @@ impl IdTable {
             if candidate == NONE {
                 break;
             }
+
             let home = self.ideal_slot(hash_of(candidate));
             // The entry can move into the emptied bucket, unless the bucket that it hashes to comes after the emptied
             // one.
@@ -70,6 +75,7 @@ impl IdTable {
                 hole = at;
             }
         }
+
         self.slots[hole] = NONE;
     }
 
@@ -114,6 +120,7 @@ mod tests {
                 } else if !put_in && model.remove(&id) {
                     table.remove(id, hash);
                 }
+
                 for id in 0..40 {
                     prop_assert_eq!(table.find(hash(id), |found| found == id).is_some(), model.contains(&id));
                 }

@@ -38,6 +38,7 @@ impl LevelInterner {
             self.entries[id as usize].ref_count += 1;
             return id;
         }
+
         let level = Level { text: text.into(), ref_count: 1 };
         let id = match self.free.pop() {
             Some(id) => {
@@ -49,6 +50,7 @@ impl LevelInterner {
                 u32::try_from(self.entries.len() - 1).unwrap_or(NONE)
             }
         };
+
         let known = &self.entries;
         let seed = self.seed;
         self.index.insert(id, |id| xxh3_64_with_seed(known[id as usize].text.as_bytes(), seed));

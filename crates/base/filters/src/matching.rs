@@ -7,16 +7,19 @@ pub fn filter_matches(filter: &str, topic: &str) -> bool {
     if is_dollar_topic(topic) && filter.starts_with(['+', '#']) {
         return false; // MQTT-4.7.2-1
     }
+
     let mut topic_levels = topic.split('/');
     for level in filter.split('/') {
         if level == "#" {
             return true; // `#` includes the parent level: "a/#" matches "a"
         }
+
         match topic_levels.next() {
             Some(topic_level) if level == "+" || level == topic_level => {}
             _ => return false,
         }
     }
+
     topic_levels.next().is_none()
 }
 

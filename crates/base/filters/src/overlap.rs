@@ -8,6 +8,7 @@ pub(crate) fn overlaps(left: &[&str], right: &[&str]) -> bool {
     if is_hidden(left) != is_hidden(right) {
         return false;
     }
+
     let mut left = left.iter().copied();
     let mut right = right.iter().copied();
     loop {

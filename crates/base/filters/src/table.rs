@@ -74,10 +74,12 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
         let Some(node) = self.by_filter.add_to_trie(session.clone(), filter, options) else {
             return AddOutcome::Replaced;
         };
+
         self.filters_by_session
             .entry(session)
             .and_modify(|filters| filters.insert(node))
             .or_insert(SessionFilters::One(node));
+
         AddOutcome::New
     }
 
@@ -111,14 +113,17 @@ mod tests {
     fn removed_slots_are_reused() {
         let mut table = SubscriptionTable::<u8, ()>::new();
         table.add(1, "stays/+", ());
+
         for round in 0..100 {
             for filter in ["a", "a/b", "a/+/c", "a/#", "#"] {
                 table.add(2, &format!("{round}/{filter}"), ());
             }
             assert_eq!(table.remove_all(&2), 5);
         }
+
         assert_eq!(table.filter_count(), 1);
         assert!(table.subscriber_slots.len() <= 6);
+
         let (used, room) = table.filters.node_counts();
         assert!(used == 3 && room <= 12, "the root and two levels: {used} of {room}");
         assert_eq!(table.remove_all(&1), 1);

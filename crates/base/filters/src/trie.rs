@@ -109,24 +109,29 @@ impl Trie {
         for (found, level) in levels.iter_mut().zip(topic.split('/')) {
             *found = self.levels.find(level);
         }
+
         let hidden = is_dollar_topic(topic);
         let mut count = 1;
         while count > 0 {
             count -= 1;
+
             let (id, depth) = waiting[count];
             let node = &self.nodes[id as usize];
             let wildcards = !(hidden && depth == 0);
             if wildcards && node.hash != NONE {
                 visit(self.slot(node.hash)); // `#` includes the parent level: "a/#" matches "a"
             }
+
             let Some(level) = levels.get(depth) else {
                 visit(node.slot);
                 continue;
             };
+
             if wildcards && node.plus != NONE {
                 waiting[count] = (node.plus, depth + 1);
                 count += 1;
             }
+
             if node.literal_children > 0
                 && let Some(next) = level.and_then(|level| self.literal_child(id, level))
             {
@@ -145,10 +150,12 @@ impl Trie {
                 "#" => self.nodes[node as usize].hash,
                 name => self.literal_child(node, self.levels.find(name)?)?,
             };
+
             if node == NONE {
                 return None;
             }
         }
+
         Some(node)
     }
 
@@ -168,11 +175,13 @@ impl Trie {
         if let Some(present) = present {
             return present;
         }
+
         let number = match level {
             "+" => PLUS,
             "#" => HASH,
             name => self.levels.acquire(name),
         };
+
         let node = Node::new(parent, number);
         let id = match self.free_nodes.pop() {
             Some(id) => {
@@ -184,6 +193,7 @@ impl Trie {
                 u32::try_from(self.nodes.len() - 1).unwrap_or(NONE)
             }
         };
+
         let above = &mut self.nodes[parent as usize];
         match number {
             PLUS => above.plus = id,
@@ -195,6 +205,7 @@ impl Trie {
                 self.index.insert(id, |id| node_hash(nodes, seed, id));
             }
         }
+
         id
     }
 
@@ -214,6 +225,7 @@ impl Trie {
                     self.levels.release(level);
                 }
             }
+
             self.free_nodes.push(id);
             id = parent;
         }
@@ -246,6 +258,7 @@ impl Trie {
             });
             id = node.parent;
         }
+
         levels.reverse();
     }
 

@@ -33,6 +33,7 @@ impl HashFormat {
             [name] => (name, SaltPosition::None),
             _ => return None,
         };
+
         Some(match name {
             "auto" | "bcrypt" | "argon2id" => HashFormat::Auto,
             "plain" => HashFormat::Plain(position),
@@ -58,6 +59,7 @@ impl HashFormat {
                 ForeignHash::new(Scheme::Pbkdf2 { digest, iterations }, salt.to_vec(), decode_hex(hash)?)
             }
         };
+
         Ok(vec![only?])
     }
 }

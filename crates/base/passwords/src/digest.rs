@@ -72,6 +72,7 @@ impl Digest {
             Digest::Md4 => pbkdf2_hmac::<Md4>,
             Digest::Ripemd160 => pbkdf2_hmac::<Ripemd160>,
         };
+
         let mut output = vec![0; output_bytes];
         derive(password, salt, iterations, &mut output);
         output

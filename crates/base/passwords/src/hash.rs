@@ -94,6 +94,7 @@ impl ForeignHash {
                 require(Params::new(memory_kib, passes, lanes, None).is_ok(), ForeignHashError::Malformed)
             }
         }?;
+
         Ok(ForeignHash { scheme, salt, hash })
     }
 

@@ -58,6 +58,7 @@ impl ForeignHash {
             }
             _ => return Err(ForeignHashError::UnknownScheme),
         };
+
         ForeignHash::new(scheme, decode(engine(scheme), salt)?, decode(engine(scheme), hash)?)
     }
 

@@ -22,6 +22,7 @@ pub fn cpu_cores() -> f64 {
         .map(|cgroup| [read(cgroup.join("cpu.cfs_quota_us")), read(cgroup.join("cpu.cfs_period_us"))].join(" "));
     let whole = std::thread::available_parallelism().map_or(1, usize::from) as f64;
     let quota = v2.chain(v1).filter_map(|text| parse_quota(&text)).reduce(f64::min);
+
     // A higher quota exceeds the machine's cores.
     quota.filter(|quota| *quota < whole + 1.0).unwrap_or(whole)
 }

@@ -72,6 +72,7 @@ mod tests {
             tried.push(bytes);
             if bytes > 3 { Err(Errno::NOBUFS) } else { Ok(()) }
         };
+
         halve_until_accepted(8, set).unwrap();
         assert_eq!(tried, [8, 4, 2]);
         assert!(halve_until_accepted(8, |_| Err(Errno::NOBUFS)).is_err());

@@ -34,10 +34,12 @@ pub fn count(sockets: usize) -> Option<u64> {
     if !kernel::is_linux() {
         return None;
     }
+
     let reported = fs::metadata(OPEN_FILES_PATH).ok()?.len();
     if reported > 0 {
         return Some(reported);
     }
+
     let count = if sockets < LISTED_FILES_MAX { fs::read_dir(OPEN_FILES_PATH).ok()?.count() } else { sockets };
     Some(count as u64)
 }

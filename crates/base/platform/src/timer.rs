@@ -24,10 +24,12 @@ impl PreciseTimer {
         if left.is_zero() {
             return Ok(());
         }
+
         #[cfg(target_os = "linux")]
         if let Some(timerfd) = &self.timerfd {
             return timerfd.sleep(left).await;
         }
+
         tokio::time::sleep(left).await;
         Ok(())
     }
@@ -58,6 +60,7 @@ mod linux {
             let it_value = Timespec::try_from(duration).map_err(io::Error::other)?;
             let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value };
             timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)?;
+
             loop {
                 let mut ready = self.0.readable().await?;
                 let mut expirations = [0_u8; 8];

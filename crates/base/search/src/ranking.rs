@@ -37,16 +37,20 @@ impl<R: SearchRow> Ranking<R> {
     pub fn merge(&mut self, found: Matches<R>) {
         let Ranking { window, best } = self;
         best.total += found.total;
+
         if found.rows.is_empty() {
             return;
         }
+
         best.rows.extend(found.rows);
         best.rows.sort_by(|one, other| {
             window.compare(one.0.parts(), other.0.parts()).then_with(|| other.1.text_bytes().cmp(&one.1.text_bytes()))
         });
+
         // A client that moves during the search may be found on two nodes. The larger row stays, so that a full page
         // remains full.
         best.rows.dedup_by(|one, other| one.0 == other.0);
+
         let (rows, has_more) = take_page(std::mem::take(&mut best.rows).into_iter(), window.limit);
         best.rows = rows;
         if has_more {
@@ -100,18 +104,23 @@ mod tests {
                 for row in step {
                     scan.add_match((row.0, row.1.as_str(), ""), row);
                 }
+
                 let found = scan.finish(Row::clone);
                 assert!(found.rows().count() <= usize::from(limit) + 1);
                 assert!(is_bounded(&found));
+
                 ranking.merge(found);
                 assert!(is_bounded(&ranking.best));
             }
+
             let page = ranking.into_page();
             assert_eq!(page.total, records.len() as u64);
             assert!(!page.rows.is_empty());
+
             all.extend(page.rows);
             let Some(next) = page.next else { return all };
             assert!(next.parts().1.len() < 1000);
+
             after = Some(next);
         }
     }

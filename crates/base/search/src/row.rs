@@ -24,5 +24,6 @@ pub(crate) fn take_page<R: SearchRow>(sorted: impl Iterator<Item = (Rank, R)>, l
             return (rows, true);
         }
     }
+
     (rows, false)
 }

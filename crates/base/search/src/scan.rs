@@ -67,6 +67,7 @@ impl<'a, C> Scan<'a, C> {
             candidates.select_nth_unstable_by(max, |one, other| window.compare(one.0.parts(), other.0.parts()));
             candidates.truncate(max);
         }
+
         candidates.sort_unstable_by(|one, other| window.compare(one.0.parts(), other.0.parts()));
         let sorted = candidates.into_iter().map(|(rank, candidate)| (rank.into_rank(), to_row(candidate)));
         Matches { rows: take_page(sorted, window.limit).0, total }

@@ -83,12 +83,15 @@ impl<T> SortedList<T> {
         if self.chunks.is_empty() {
             self.chunks.push_back(Vec::new());
         }
+
         let chunk = &mut self.chunks[at.chunk];
         chunk.reserve_exact(CHUNK_STEP - chunk.len() % CHUNK_STEP);
         chunk.insert(at.item, item);
+
         if chunk.len() < CHUNK_MAX {
             return at;
         }
+
         // The lower half is copied, because an allocator may keep a block that shrinks by only a half.
         let lower: Vec<T> = chunk.drain(..CHUNK_MAX / 2).collect();
         self.chunks.insert(at.chunk, lower);
@@ -97,6 +100,7 @@ impl<T> SortedList<T> {
 
     pub fn remove_at(&mut self, at: Position) -> T {
         self.len -= 1;
+
         let chunk = &mut self.chunks[at.chunk];
         let item = chunk.remove(at.item);
         if chunk.is_empty() {
@@ -104,6 +108,7 @@ impl<T> SortedList<T> {
         } else if chunk.len() * 4 < chunk.capacity() {
             chunk.shrink_to(CHUNK_STEP);
         }
+
         item
     }
 }
@@ -175,10 +180,12 @@ mod tests {
                 let found = sorted.search_by(|one: &u32| one.cmp(&first));
                 prop_assert_eq!(found.ok().map(|at| &sorted[at]), set.get(&first));
                 prop_assert!(sorted.iter_from(found.unwrap_or_else(|at| at)).eq(set.range(first..)));
+
                 for start in [Bound::Included(first), Bound::Excluded(first), Bound::Unbounded] {
                     let at = sorted.seek(start, |one: &u32, key| one.cmp(&key));
                     prop_assert!(sorted.iter_from(at).eq(set.range::<u32, _>((start, Bound::Unbounded))));
                 }
+
                 for number in first..first + count {
                     if comes {
                         sorted.insert(number);
@@ -187,6 +194,7 @@ mod tests {
                         prop_assert_eq!(sorted.remove(&number), set.remove(&number));
                     }
                 }
+
                 prop_assert_eq!(sorted.len(), set.len());
                 prop_assert!(sorted.iter().eq(&set));
             }

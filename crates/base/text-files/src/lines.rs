@@ -14,6 +14,7 @@ pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Re
         Ok(None) => Box::new(list),
         Err(error) => return Box::new(std::iter::once(Err(error))),
     };
+
     let mut bytes = io::BufReader::new(list).bytes();
     let mut after_cr = false;
     let split = std::iter::from_fn(move || {
@@ -27,8 +28,10 @@ pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Re
                 Err(error) => return Some(Err(error)),
             }
         }
+
         (!line.is_empty()).then_some(Ok(line))
     });
+
     Box::new((1..).zip(split).map(decode_line).filter(|line| !matches!(line, Ok((_, text)) if text.is_empty())))
 }
 
@@ -41,6 +44,7 @@ fn handle_bom(list: &mut impl BufRead) -> io::Result<Option<String>> {
     if is_marked {
         list.consume(UTF8_BOM.len());
     }
+
     if is_utf16 {
         let mut whole = Vec::new();
         if list.take(UTF16_BYTES_MAX + 1).read_to_end(&mut whole)? as u64 > UTF16_BYTES_MAX {
@@ -48,6 +52,7 @@ fn handle_bom(list: &mut impl BufRead) -> io::Result<Option<String>> {
         }
         return decode_text(&whole).map(|text| Some(text.into_owned())).map_err(io::Error::other);
     }
+
     Ok(None)
 }
 
@@ -74,6 +79,7 @@ mod tests {
         for saved in ["VIN1\ngröße 2", "VIN1\rgröße 2\r", "VIN1\r\n\r\ngröße 2\r\n", "\u{feff}VIN1\r\ngröße 2\r\n"]
         {
             assert_eq!(all(saved), wanted, "{saved:?}");
+
             let utf16: Vec<u8> = "\u{feff}"
                 .chars()
                 .chain(saved.trim_start_matches('\u{feff}').chars())

@@ -46,6 +46,7 @@ pub fn parse_list(text: &str, has_client_ids: bool) -> Result<Vec<String>, Strin
             ParsedLine::Ambiguous(problem) => return Err(format!("line {number} {problem}")),
         }
     }
+
     if items.is_empty() { Err("the list has no items".to_owned()) } else { Ok(items) }
 }
 
@@ -70,14 +71,17 @@ pub fn parse_line(number: usize, line: &str) -> ParsedLine<'_> {
     if cell.is_empty() || cell == "\"\"" || (number == 1 && cell == "sep=") {
         return ParsedLine::Blank;
     }
+
     let letters = cell.chars().filter(|c| c.is_alphanumeric()).map(|c| c.to_ascii_lowercase());
     let is_pattern = cell.contains(['*', '?', '/', '$']);
     if number == 1 && !is_pattern && HEADINGS.iter().any(|heading| heading.chars().eq(letters.clone())) {
         return ParsedLine::Heading;
     }
+
     if let Some(id) = unquoted(cell) {
         return if id.is_empty() { ParsedLine::Blank } else { ParsedLine::Id(id) };
     }
+
     if is_scientific_notation(cell) {
         ParsedLine::Ambiguous(
             "is a number that a spreadsheet has rounded; format the column as text and export it again",
@@ -149,6 +153,7 @@ mod tests {
             "\"V1 \",",
             "V1\u{1a}",
         ];
+
         for line in lines {
             assert_eq!(parse_line(2, line), ParsedLine::Id("V1".to_owned()), "{line:?}");
         }

@@ -71,13 +71,16 @@ impl Pem {
         if bytes.starts_with(&[0x30, 0x82]) {
             return Err(PemError::Binary);
         }
+
         let text = decode_text(bytes)?;
         let mut blocks = Vec::new();
+
         // Lines are counted from block to block, because a CA bundle has hundreds of blocks.
         let mut rest = &*text;
         let mut first_line = 1;
         while let Some((before, behind)) = rest.split_once(BEGIN) {
             reject_stray_delimiters(first_line, before)?;
+
             let line = first_line + before.matches('\n').count();
             let broken = PemError::MalformedBlock { line };
             let (label, behind) = behind.split_once(DASHES).ok_or(broken.clone())?;
@@ -85,10 +88,12 @@ impl Pem {
             if label.contains('\n') || content.contains(DASHES) {
                 return Err(broken);
             }
+
             blocks.push(Block::parse(label, content, line)?);
             rest = behind;
             first_line = line + content.matches('\n').count();
         }
+
         reject_stray_delimiters(first_line, rest)?;
         Ok(Pem { blocks })
     }
@@ -123,6 +128,7 @@ impl Pem {
             }
             _ => Ok(block.der.clone()),
         };
+
         let certificates = self.blocks.iter().filter(|block| block.label.ends_with(CERTIFICATE));
         let certificates: Vec<Vec<u8>> = certificates.map(of).collect::<Result<_, _>>()?;
         if certificates.is_empty() { Err(self.missing_block_error("certificate")) } else { Ok(certificates) }
@@ -224,6 +230,7 @@ mod tests {
         let first = encode_pem(CERTIFICATE, FIRST);
         let second = encode_pem(CERTIFICATE, SECOND);
         let wanted = Ok(vec![FIRST.to_vec(), SECOND.to_vec()]);
+
         let joined = format!("{}{second}", first.trim_end());
         let indented: String = format!("{first}{second}").lines().map(|line| format!("    {line}\n")).collect();
         let trusted = encode_pem(TRUSTED_CERTIFICATE, &[FIRST, b"\x30\x00"].concat());
@@ -276,6 +283,7 @@ mod tests {
             "-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n",
             1,
         );
+
         for saved in [new, old] {
             let said = Pem::parse(saved.as_bytes()).unwrap().private_key();
             assert_eq!(said, Err(PemError::Encrypted { line: 1 }), "{saved}");

@@ -53,6 +53,7 @@ fn unpad_quotes(text: &str, delimiter: u8) -> Cow<'_, str> {
     if !text.contains('"') {
         return text.into();
     }
+
     let ends = [char::from(delimiter), '\n', '\r'];
     let is_padding = |c: char| c.is_whitespace() && !ends.contains(&c);
     let mut unpadded = String::with_capacity(text.len());
@@ -65,10 +66,12 @@ fn unpad_quotes(text: &str, delimiter: u8) -> Cow<'_, str> {
             unpadded.push_str(quoted);
             rest = after;
         }
+
         let (through_end, next) = rest.split_at(rest.find(ends).map_or(rest.len(), |at| at + 1));
         unpadded.push_str(through_end);
         rest = next;
     }
+
     unpadded.into()
 }
 
@@ -77,6 +80,7 @@ fn prepare_body<'a>(text: &'a str, header_line: &str, delimiter: u8) -> Cow<'a, 
     if !text.contains(BYTE_ORDER_MARK) {
         return unpad_quotes(text, delimiter);
     }
+
     let header = column_key(header_line);
     let lines = text
         .split_inclusive(['\n', '\r'])
@@ -103,10 +107,12 @@ impl<'a> Table<'a> {
         text.split_inclusive(['\n', '\r']).take(2 * HEADER_LINE_MAX).find_map(|line| {
             let start = end;
             end += line.len();
+
             let split =
                 |delimiter| Some((delimiter, cells(&records(&unpad_quotes(line, delimiter), delimiter).next()?.ok()?)));
             let has_key =
                 |(_, header): &(u8, Vec<String>)| header.iter().any(|name| keys.contains(&&*column_key(name)));
+
             // With a single column every delimiter fits, and the last one, the comma, wins.
             let (delimiter, header) = DELIMITERS
                 .into_iter()
@@ -114,6 +120,7 @@ impl<'a> Table<'a> {
                 .filter_map(split)
                 .filter(has_key)
                 .max_by_key(|(_, header)| header.len())?;
+
             Some(Table {
                 key_column: keys.iter().find_map(|key| header.iter().position(|name| column_key(name) == *key)),
                 header,
@@ -135,11 +142,13 @@ impl<'a> Table<'a> {
                 Ok(record) => record,
                 Err(error) => return Some(Err(format!("after line {line}: {error}"))),
             };
+
             // A record's position is before the empty lines that precede it.
             let position = record.position().map_or(offset, |position| position.byte() as usize);
             let start = self.body.len() - self.body.get(position..)?.trim_start_matches(['\n', '\r']).len();
             line += count_lines(self.body.get(offset..start)?);
             offset = start;
+
             let mut row = cells(&record);
             let source = self.body[start..].split(['\n', '\r']).next().unwrap_or_default();
             if let Some(column) = self.exact_column
@@ -148,13 +157,16 @@ impl<'a> Table<'a> {
             {
                 exact.clone_into(&mut row[column]);
             }
+
             if let Some(problem) = self.problem(&row, &record, source) {
                 return Some(Err(format!("line {line}: {problem}")));
             }
+
             // A table that was copied from Markdown ends with a code fence.
             if row == ["```"] {
                 return None;
             }
+
             row.resize(self.header.len(), String::new());
             row.iter().any(|cell| !cell.is_empty()).then_some(Ok((line, row)))
         })
@@ -166,12 +178,15 @@ impl<'a> Table<'a> {
         if row.iter().any(|cell| cell.contains(['\n', '\r'])) {
             return Some("a cell contains a line break; is a quote missing?".to_owned());
         }
+
         if row.iter().any(|cell| cell.contains(BYTE_ORDER_MARK)) {
             return Some("a byte-order mark shows that another file begins here; keep the files separate".to_owned());
         }
+
         if row.iter().skip(columns).any(|cell| !cell.is_empty()) {
             return Some("the row has more cells than the header".to_owned());
         }
+
         if let [cell] = row
             && columns > 1
             && DELIMITERS.into_iter().any(|other| cell.split(char::from(other)).count() == columns)
@@ -181,10 +196,12 @@ impl<'a> Table<'a> {
                 "the whole row is one cell; separate its cells with {delimiter:?}, outside of quotes"
             ));
         }
+
         // Quoted spaces may be padding or part of the name, and a wrong guess would change another record.
         let column = self.key_column?;
         let key = record.get(column).filter(|key| !["", key].contains(&key.trim()))?;
         (key.contains(['\n', '\r']) || is_quoted(source, key)).then_some(())?;
+
         let name = &self.header[column];
         Some(format!("the {name:?} begins or ends with a space inside its quotes; if that is padding, remove it"))
     }
@@ -242,6 +259,7 @@ mod tests {
             read("client_id\na\n\"b\nc\n")
                 .is_some_and(|rows| rows.is_err_and(|error| error.starts_with("line 3: a cell")))
         );
+
         for row in ["a;false", "\"a,false\""] {
             let rows = read(&format!("client_id,enabled\n{row}")).unwrap();
             assert!(rows.is_err_and(|error| error.starts_with("line 2: the whole row")), "{row}");

@@ -30,6 +30,7 @@ pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
         let line = |error: std::str::Utf8Error| line_at(bytes, error.valid_up_to());
         Cow::Borrowed(std::str::from_utf8(bytes).map_err(|error| TextDecodeError::NotUtf8 { line: line(error) })?)
     };
+
     match text.find('\0') {
         Some(at) => Err(TextDecodeError::Nul { line: line_at(text.as_bytes(), at) }),
         None => Ok(text),

@@ -54,10 +54,12 @@ impl<G: PartialEq, V: Clone> TopicCache<G, V> {
         if topic.len() > TOPIC_BYTES_MAX {
             return;
         }
+
         let mut slots = self.0.borrow_mut();
         if slots.is_empty() {
             slots.resize_with(SLOTS, || None);
         }
+
         match &mut slots[slot] {
             // A large fleet misses with most messages, so a replacement reuses the memory.
             Some(entry) => {
@@ -82,9 +84,11 @@ mod tests {
         let cache = TopicCache::empty();
         let key = |topic, scope, generation| Key { topic, scope, generation, slot: 0 };
         assert_eq!(cache.get(&key("a", 1, 1)), None);
+
         cache.insert(key("a", 1, 1), 7);
         assert_eq!(cache.get(&key("a", 1, 1)), Some(7));
         assert_eq!([key("b", 1, 1), key("a", 2, 1), key("a", 1, 2)].map(|other| cache.get(&other)), [None; 3]);
+
         cache.insert(key("b", 2, 2), 8);
         assert_eq!([key("a", 1, 1), key("b", 2, 2)].map(|one| cache.get(&one)), [None, Some(8)]);
     }

@@ -30,12 +30,15 @@ impl ClientId {
         if text.is_empty() {
             return Err(ClientIdError::Empty);
         }
+
         if text.len() > CLIENT_ID_BYTES_MAX {
             return Err(ClientIdError::TooLong);
         }
+
         if text.as_bytes().contains(&0) {
             return Err(ClientIdError::Null);
         }
+
         Ok(ClientId(SmolStr::new(text)))
     }
 

@@ -33,8 +33,10 @@ impl RealTime {
         if !self.is_empty() && ahead_ms == self.offset_ms() {
             return;
         }
+
         self.notes.retain(|(noted, _)| *noted < from);
         self.notes.push((from, ahead_ms));
+
         if self.notes.len() > OFFSETS_MAX {
             self.notes.remove(0);
             self.notes[0].0 = ClusterTime(0);
@@ -70,9 +72,11 @@ mod tests {
     fn each_time_is_converted_by_what_was_noted_last_before_it() {
         let mut real = RealTime::default();
         assert_eq!((real.for_display(ClusterTime(7)), real.offset_ms()), (ClusterTime(7), 0));
+
         real.record_offset(ClusterTime(100), 3_600_000);
         real.record_offset(ClusterTime(200), -50);
         real.record_offset(ClusterTime(250), -50);
+
         let real_times = [99, 100, 199, 200, 300].map(|time| real.for_display(ClusterTime(time)).0);
         assert_eq!(real_times, [99, 3_600_100, 3_600_199, 150, 250]);
         assert_eq!((real.offset_ms(), real.notes.len()), (-50, 2));

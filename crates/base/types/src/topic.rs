@@ -67,9 +67,11 @@ pub fn check_topic_name(name: &str) -> Result<(), TopicNameError> {
     if name.is_empty() {
         return Err(TopicNameError::Empty);
     }
+
     if name.len() > TOPIC_BYTES_MAX {
         return Err(TopicNameError::TooLong);
     }
+
     for byte in name.bytes() {
         match byte {
             0 => return Err(TopicNameError::Null),
@@ -77,6 +79,7 @@ pub fn check_topic_name(name: &str) -> Result<(), TopicNameError> {
             _ => {}
         }
     }
+
     Ok(())
 }
 
@@ -85,15 +88,19 @@ pub fn check_topic_filter(filter: &str) -> Result<(), TopicFilterError> {
     if filter.is_empty() {
         return Err(TopicFilterError::Empty);
     }
+
     if filter.len() > TOPIC_BYTES_MAX {
         return Err(TopicFilterError::TooLong);
     }
+
     if filter.as_bytes().contains(&0) {
         return Err(TopicFilterError::Null);
     }
+
     let Some(shared) = filter.strip_prefix(SHARE_PREFIX) else {
         return check_levels(filter);
     };
+
     let (name, rest) = match shared.split_once('/') {
         Some((name, rest)) => (name, Some(rest)),
         None => (shared, None),
@@ -101,9 +108,11 @@ pub fn check_topic_filter(filter: &str) -> Result<(), TopicFilterError> {
     if name.is_empty() {
         return Err(TopicFilterError::ShareNameEmpty);
     }
+
     if name.contains(['+', '#']) {
         return Err(TopicFilterError::ShareNameWildcard);
     }
+
     match rest {
         None | Some("") => Err(TopicFilterError::ShareFilterMissing),
         Some(rest) => check_levels(rest),
@@ -133,10 +142,12 @@ fn check_levels(filter: &str) -> Result<(), TopicFilterError> {
                 return Err(TopicFilterError::HashNotLast);
             }
         }
+
         if level.contains('+') && level.len() > 1 {
             return Err(TopicFilterError::PlusNotAlone);
         }
     }
+
     Ok(())
 }
 
@@ -149,6 +160,7 @@ mod tests {
         for good in ["a", "/", "a/b", "//", "$SYS/x", "a b", "😀", &"t".repeat(65_535)] {
             assert_eq!(check_topic_name(good), Ok(()), "{good}");
         }
+
         for (bad, why) in [
             ("", TopicNameError::Empty),
             ("a\0", TopicNameError::Null),
@@ -167,6 +179,7 @@ mod tests {
         {
             assert_eq!(check_topic_filter(good), Ok(()), "{good}");
         }
+
         for (bad, why) in [
             ("", TopicFilterError::Empty),
             ("a\0", TopicFilterError::Null),

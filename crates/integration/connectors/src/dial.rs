@@ -70,18 +70,21 @@ pub(crate) async fn handshake(
 pub(crate) async fn close(url: &TargetUrl, mut socket: Box<dyn Socket>) -> Result<(), ConnectorError> {
     // Without close_notify, servers log an error.
     drop(timeout(CLOSE_TIMEOUT, socket.shutdown()).await);
+
     if url.tls
         && let Ok(Err(error)) = timeout(CLOSE_TIMEOUT, socket.read_u8()).await
         && matches!(root_cause(&error).0.downcast_ref::<rustls::Error>(), Some(rustls::Error::AlertReceived(_)))
     {
         return Err(connect_error(url, &error));
     }
+
     Ok(())
 }
 
 /// Explains an error that occurred before the connection was established.
 pub(crate) fn connect_error(url: &TargetUrl, error: &(dyn Error + 'static)) -> ConnectorError {
     use io::ErrorKind::{ConnectionRefused, ConnectionReset, UnexpectedEof};
+
     match root_cause(error).1 {
         Some(ConnectionRefused) => {
             cannot_connect(url, "connection refused; check the address and that the server runs")

@@ -43,6 +43,7 @@ impl<'a> Pipeline<'a> {
             ready: BTreeSet::new(),
             failed: HashSet::new(),
         };
+
         let mut last_of_key = HashMap::new();
         let mut last_exclusive = HashMap::new();
         for (index, record) in batch.iter().enumerate() {
@@ -51,6 +52,7 @@ impl<'a> Pipeline<'a> {
                 slots[previous].after_start = Some(index);
                 slots[index].blockers += 1;
             }
+
             let topic = (exclusive == Exclusive::TopicAndKey).then_some(&record.topic);
             if exclusive != Exclusive::Nothing
                 && let Some(previous) = last_exclusive.insert((topic, &record.key), index)
@@ -58,10 +60,12 @@ impl<'a> Pipeline<'a> {
                 slots[previous].after_settled = Some(index);
                 slots[index].blockers += 1;
             }
+
             if slots[index].blockers == 0 {
                 pipeline.ready.insert(index);
             }
         }
+
         pipeline
     }
 

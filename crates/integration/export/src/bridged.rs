@@ -11,6 +11,7 @@ pub(crate) fn mark(exports: &mut Vec<Export>, payload: BridgedPayload, sinks: &S
         let SpoolId::Sink(name) = spool else { return false };
         sinks.get(name).is_some_and(|sink| matches!(sink.target, SinkTarget::Mqtt(_) | SinkTarget::Republish(_)))
     };
+
     let mut marked = Vec::new();
     for export in exports.iter_mut().filter(|export| export.spools.iter().any(can_loop)) {
         let Some(record) = edit_record(&export.record, |message| payload.write(message)) else { continue };
@@ -20,5 +21,6 @@ pub(crate) fn mark(exports: &mut Vec<Export>, payload: BridgedPayload, sinks: &S
             export.record = Arc::new(EncodedRecord(Vec::new()));
         }
     }
+
     exports.extend(marked);
 }

@@ -52,6 +52,7 @@ pub(crate) fn count_copies(exports: &mut Vec<Export>, original: &Record, earlier
     if copies <= 1 {
         return;
     }
+
     let mark =
         |message: &mut Message| message.properties.user.insert(0, (COPIES_PROPERTY.to_owned(), copies.to_string()));
     let mut counted = Vec::new();
@@ -65,10 +66,12 @@ pub(crate) fn count_copies(exports: &mut Vec<Export>, original: &Record, earlier
         } else {
             stopped.add(export.record.clone(), spools);
         }
+
         if export.spools.is_empty() {
             export.record = Arc::new(EncodedRecord(Vec::new()));
         }
     }
+
     exports.extend(counted);
     if !stopped.is_empty() {
         let reason = format!("a chain of rules makes {copies} messages of one, and the limit is {COPIES_MAX}");

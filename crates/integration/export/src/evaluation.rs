@@ -123,6 +123,7 @@ impl<'a> Evaluation<'a> {
         } else {
             RuleInput::NotKept
         };
+
         payloads.into_iter().enumerate().map(move |(position, json)| {
             let index = self.iteration.succeeded.get(position).copied();
             let output = Record { id: record.id.of_record(index.unwrap_or(0) as u64), ..with_json(record, json) };
@@ -145,6 +146,7 @@ impl<'a> Evaluation<'a> {
                 return vec![json];
             }
         }
+
         output.payloads()
     }
 
@@ -154,6 +156,7 @@ impl<'a> Evaluation<'a> {
                 .get(name)
                 .is_some_and(|sink| matches!(sink.target, SinkTarget::Postgres(_) | SinkTarget::Republish(_)))
         };
+
         match self.rule.keep_input_bytes {
             Some(limit) => bytes <= limit as usize,
             None if bytes <= KEPT_BYTES_BASIC => true,

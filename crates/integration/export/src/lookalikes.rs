@@ -13,10 +13,12 @@ pub(crate) fn separate(unchanged: &mut Export, record: &Record, sinks: &Sinks) -
         sinks.get(&**name).is_some_and(|sink| matches!(sink.target, SinkTarget::Postgres(_)))
     };
     unchanged.spools.iter_mut().any(is_postgres).then_some(())?;
+
     let copy = edit_record(&unchanged.record, |message| message.properties.utf8_payload = false)?;
     let spools = unchanged.spools.extract_if(.., is_postgres).collect();
     if unchanged.spools.is_empty() {
         unchanged.record = Arc::new(EncodedRecord(Vec::new()));
     }
+
     Some(Export { record: Arc::new(copy), unix_ms: unchanged.unix_ms, spools, dropped: Vec::new() })
 }

@@ -25,6 +25,7 @@ pub(crate) fn matching_rules<'a>(
             positions
         })
     });
+
     positions.into_iter().map(|position| &rules[position as usize])
 }
 
@@ -40,6 +41,7 @@ mod tests {
             let body = json!({"sql": format!("SELECT * FROM '{filter}'"), "sinks": ["out"]});
             (filter.to_string(), serde_json::from_value(body).unwrap())
         };
+
         let changes: [(&[&str], &[&str]); 4] =
             [(&["b"], &[]), (&["a/#", "b", "a/+"], &["a/#", "a/+"]), (&["b", "a/1"], &["a/1"]), (&[], &[])];
         for (filters, expected) in changes {

@@ -16,14 +16,17 @@ pub(crate) fn replace(exports: &mut Vec<Export>, original: &Record, bytes_max: u
     if bytes <= bytes_max {
         return;
     }
+
     let reason = format!(
         "the rules made {bytes} bytes of records from this message, and the limit is {bytes_max}; \
          select fewer fields and retry the dead letter"
     );
+
     let record = encode_undeliverable(original, reason);
     let mut withheld = Withheld::default();
     let mut by_size: Vec<_> = exports.iter_mut().collect();
     by_size.sort_by_key(|export| export.record.0.len());
+
     while bytes > bytes_max.saturating_sub(record.0.len())
         && let Some(largest) = by_size.pop()
     {
@@ -31,6 +34,7 @@ pub(crate) fn replace(exports: &mut Vec<Export>, original: &Record, bytes_max: u
         let removed = std::mem::replace(&mut largest.record, Arc::new(EncodedRecord(Vec::new())));
         withheld.add(removed, std::mem::take(&mut largest.spools));
     }
+
     exports.push(withheld.into_letter(record, original.id.time().unix_ms()));
 }
 
@@ -72,6 +76,7 @@ mod tests {
                 properties: MessageProperties::default(),
             }),
         };
+
         let sink = |name: &str| SpoolId::Sink(name.into());
         let mut exports = Vec::from([("a", 700), ("b", 300), ("c", 2_000)].map(|(name, bytes)| Export {
             record: Arc::new(EncodedRecord(vec![0; bytes])),
@@ -81,6 +86,7 @@ mod tests {
         }));
         replace(&mut exports, &original, 3_000);
         assert_eq!(exports.len(), 3);
+
         replace(&mut exports, &original, 1_000);
         let spools: Vec<_> = exports.iter().map(|export| export.spools.clone()).collect();
         assert_eq!(spools, [vec![], vec![sink("b")], vec![], vec![sink("a"), sink("c")]]);

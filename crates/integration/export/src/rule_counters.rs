@@ -107,9 +107,11 @@ mod tests {
         for (output, times) in [(Ok(RuleOutput::Unchanged), 3), (Ok(RuleOutput::Filtered), 2), (Err(()), 1)] {
             (0..times).for_each(|_| counters.record("hot", RuleResult::of(&output)));
         }
+
         counters.record("deleted", RuleResult::Matched);
         counters.retain(|rule| rule == "hot");
         assert_eq!(counters.record_error("hot", 7, "why".to_owned()), 1);
+
         let last_error = Some((7, "why".to_owned()));
         let expected =
             BTreeMap::from([("hot".to_owned(), RuleCounts { matched: 3, filtered: 2, failed: 1, last_error })]);

@@ -31,12 +31,14 @@ impl Withheld {
                 indexes.extend(provenance.elements.into_iter().flat_map(|elements| elements.indexes));
             }
         }
+
         for ((_, sinks), (mut provenance, indexes)) in by_rule.into_iter().filter(|((_, sinks), _)| !sinks.is_empty()) {
             if let Some(elements) = &mut provenance.elements {
                 elements.indexes = Vec::from_iter(indexes);
             }
             letter = Provenance { sinks, input: RuleInput::Record, ..provenance }.append_to(letter);
         }
+
         let spools: BTreeSet<_> = self.0.into_iter().flat_map(|(_, spools)| spools).collect();
         Export { record: Arc::new(letter), unix_ms, spools: Vec::from_iter(spools), dropped: Vec::new() }
     }

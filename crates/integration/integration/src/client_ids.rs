@@ -34,6 +34,7 @@ fn saved_before(leader: &GroupLeader, name: &str) -> Vec<MqttSourceSettings> {
         let stored = resources.get(&ResourceKey::new(SourceKind::PATH, name));
         (stored.map_or(u64::MAX, |stored| stored.revision), name.to_owned())
     };
+
     let sources = leader.node.sources.load();
     let mut earlier = Vec::new();
     for (other, source) in sources.iter() {
@@ -43,6 +44,7 @@ fn saved_before(leader: &GroupLeader, name: &str) -> Vec<MqttSourceSettings> {
             earlier.push(settings.clone());
         }
     }
+
     earlier
 }
 
@@ -57,8 +59,10 @@ fn choose(
     if stored.as_ref().is_some_and(|stored| has_id(settings, &stored.endpoint, &stored.client_id)) {
         return stored;
     }
+
     let endpoint = settings.endpoint();
     let client_id = settings.client_id.clone()?;
+
     // Some brokers separate the sessions of their tenants, and an upgrade must not end a session that works.
     let is_taken = saved_before()
         .iter()
@@ -93,11 +97,13 @@ fn sink_problem(leader: &GroupLeader, name: &str, sink: &CompiledSink) -> Option
     if !sink.enabled || home.is_some_and(|home| home != leader.group) {
         return None;
     }
+
     let sources = leader.node.sources.load();
     if let Some(source) = &mqtt.source {
         let SourceTarget::Mqtt(settings) = &sources.get(source.as_str())?.target else { return None };
         return source_problem(source, &session(leader, source, settings)?);
     }
+
     let prefix = mqtt.client_id.as_ref()?;
     let id = if mqtt.exact_client_id { prefix.clone() } else { format!("{prefix}-{}", leader.group.0) };
     let (source, _) = sources.iter().find(
@@ -120,11 +126,13 @@ pub(crate) async fn guard_sink(
         leader.report(&SpoolId::Sink(name.clone()), Health::Failing(problem)).await;
         sleep(CHECK_INTERVAL).await;
     }
+
     let taken = async {
         while sink_problem(&leader, &name, &sink).is_none() {
             sleep(CHECK_INTERVAL).await;
         }
     };
+
     tokio::select! {
         () = task => {}
         () = taken, if matches!(sink.target, SinkTarget::Mqtt(_)) => {}
@@ -163,6 +171,7 @@ mod tests {
         let second = choose("b", &same, None, false, taken);
         assert_eq!(choose("a", &same, first.clone(), false, taken), first);
         assert_eq!(choose("b", &same, second.clone(), false, Vec::new), second);
+
         let corrected = choose("b", &source("mqtt://h", "c-b", "u"), second, false, taken).unwrap();
         assert_eq!(source_problem("b", &corrected), None);
     }

@@ -104,11 +104,13 @@ mod tests {
         let payload = Vec::new();
         let properties = Default::default();
         let message = Message { topic, payload, qos: QoS::AtLeastOnce, retain: false, properties }.into();
+
         let id = MessageId::new(500_000, 1, 1);
         let client_id = ClientId::new("c").unwrap();
         let mut record = encode_record(&Record { id, client_id, username: "".into(), address: "".into(), message });
         let at = |unix_ms| RecordAges { cluster: ClusterTime(9_000), unix_ms, monotonic: Instant::now() };
         assert_eq!(at(620_000).age_ms(&record), Some(120_000));
+
         stamp_record(&mut record, ClusterTime(7_000));
         assert_eq!([0, 620_000].map(|unix_ms| at(unix_ms).age_ms(&record)), [Some(2_000 - FOLLOWER_DELAY_MS); 2]);
     }

@@ -16,10 +16,12 @@ pub(crate) async fn run(leader: &GroupLeader) {
         let is_recording = records_connections(leader);
         let is_due =
             is_recording != was_recording || (is_recording && at_ms.abs_diff(last_ms) >= HEARTBEAT_INTERVAL_MS);
+
         // Without a quorum of the cluster group no node keeps its lease, so that is an outage too.
         if is_due && leader.node.catch_up.include_committed().await {
             leader.try_change(SpoolChange::Coverage(CoverageChange::Heartbeat { at_ms, is_recording })).await;
         }
+
         sleep(CHECK_INTERVAL).await;
     }
 }

@@ -30,6 +30,7 @@ pub(crate) async fn run(node: &Integration) {
         for (name, sink) in sinks.iter() {
             watches.entry(name.clone()).or_default().update(node, name, sink).await;
         }
+
         node.broker
             .exporter
             .set_failing_keys(watches.iter().map(|(name, watch)| (name.clone(), watch.keys.clone())).collect());
@@ -73,18 +74,22 @@ impl SinkWatch {
             self.observe(progress, limit, Instant::now()).then_some(Sampled::Pending),
             (progress.dead_bytes > limit / PRESSURE_DIVISOR).then_some(Sampled::DeadLetters),
         ];
+
         let before = self.groups.len();
         self.groups.retain(|(_, sampled), _| wanted.contains(&Some(*sampled)));
+
         let has_shrunk = self.groups.len() < before;
         for group in node.replication.groups().inbox_groups() {
             for sampled in wanted.into_iter().flatten() {
                 self.groups.entry((group, sampled)).or_default();
             }
         }
+
         let mut reads = Vec::new();
         for ((group, sampled), keys) in &mut self.groups {
             reads.push(timeout(READ_TIMEOUT, keys.update(node, *group, *sampled, name, sink)));
         }
+
         if join_all(reads).await.contains(&Ok(true)) || has_shrunk {
             self.keys = Arc::new(self.groups.values().flat_map(|group| &group.keys).copied().collect());
         }
@@ -113,17 +118,20 @@ impl GroupKeys {
         let Ok(spools) = GroupSpools::of(node, group).await else { return false };
         let main = SpoolId::Sink(name.into());
         let retries = SpoolId::Retries(name.into());
+
         // A failing key that no other key has passed is still at the head of the main spool.
         let (id, bytes_max) = match sampled {
             Sampled::Pending if spools.get(&retries).pending_records() == 0 => (main.clone(), 0),
             Sampled::Pending => (retries, READ_BYTES),
             Sampled::DeadLetters => (SpoolId::DeadLetters(name.into()), READ_BYTES),
         };
+
         let mut read = spools.pending(&id, bytes_max);
         let has_recovered = sampled == Sampled::Pending && !matches!(spools.get(&main).health, Health::Failing(_));
         if read.offsets.is_empty() || has_recovered {
             return std::mem::take(self).origin.is_some();
         }
+
         let origin = Some((read.number, read.offsets.start));
         if self.origin == origin {
             read.offsets.start = self.tail;
@@ -131,18 +139,22 @@ impl GroupKeys {
                 return false;
             }
         }
+
         let Ok(SpoolPage::Records(records)) = read_spool(node.replication.groups(), &read).await else { return false };
         if self.origin != origin {
             self.keys.clear();
         }
+
         self.origin = origin;
         self.tail = read.offsets.end;
+
         let free = GROUP_KEYS_MAX - self.keys.len();
         let records = records.into_iter().filter_map(|stored| match sampled {
             Sampled::Pending => decode_record(&id.original_record(stored)),
             // This leaves out the failures of rules, which have their own limit.
             Sampled::DeadLetters => decode_deliverable(&DeadLetter::decode(&stored)?.record).ok(),
         });
+
         let by_publisher = sampled == Sampled::DeadLetters && sink.is_republish();
         let key_of = |record| {
             let publisher = by_publisher.then(|| SinkKey::of_publisher(&record));

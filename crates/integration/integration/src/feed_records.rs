@@ -33,6 +33,7 @@ pub(crate) fn of_entry(node: &Integration, partition: PartitionId, entry: &FeedE
         let owner = entry.facts.as_ref().map(|facts| (facts.username().to_owned(), ip(facts.peer())));
         (event_message(event.kind().topic(), event.to_json()), owner)
     };
+
     let (username, address) = owner.unwrap_or_default();
     let address = address.map(|ip| ip.to_string()).unwrap_or_default();
     let id = entry_id(entry.at.0, partition, entry.position);
@@ -49,12 +50,14 @@ pub(crate) fn plan(node: &Integration, record: &Record) -> Option<PlannedExports
             let target = sinks.get(name).map(|sink| &sink.target);
             matches!(target, Some(SinkTarget::Postgres(settings)) if settings.online_column.is_some())
         };
+
         planned.exports.retain_mut(|export| {
             export.spools.retain(|id| !is_status_table(id));
             export.dropped.retain(|id| !is_status_table(id));
             !export.spools.is_empty() || !export.dropped.is_empty()
         });
     }
+
     Some(planned)
 }
 
@@ -87,6 +90,7 @@ pub(crate) fn of_status(
             new_record(0, client_id.clone(), ("", ""), event_message(kind.topic(), event.to_string()))
         }
     };
+
     repetition(&original, wall_clock().unix_ms())
 }
 

@@ -55,6 +55,7 @@ impl FeedExport {
             if self.stored.is_none() || self.commit_at.is_some_and(|due| due <= Instant::now()) {
                 self.commit(Vec::new(), Vec::new()).await?;
             }
+
             let mut reading = pin!(read_feed(node.replication.groups(), self.partition, self.cursor));
             let read = loop {
                 if resync_at <= Instant::now() {
@@ -63,10 +64,12 @@ impl FeedExport {
                     }
                     resync_at = Instant::now() + PAGE_INTERVAL;
                 }
+
                 if let Ok(read) = timeout_at(resync_at, &mut reading).await {
                     break read;
                 }
             };
+
             match read {
                 Some(read) if read.gap => self.export_gap(read.last).await?,
                 Some(read) => self.export_entries(&read).await?,
@@ -99,12 +102,15 @@ impl FeedExport {
         let partition = self.partition;
         tracing::warn!(%partition, "wills and events expired before the rules and the history received them");
         coverage::report_missed_events(&self.leader).await?;
+
         let has_sinks = !node.sinks.load().is_empty();
         node.broker.losses.record(Loss::new(LossReason::FeedGap, LossSubject::Unknown), has_sinks.into());
+
         let exports = self.plan(feed_records::of_gap(node, MissingEvents { partition, from: Some(self.cursor), to }));
         let updates = resyncs_after_gap(partition, resync::status_sinks(node));
         let mut pinned = PinnedEvents::default();
         let exports = pinned.add(&self.leader, to, exports);
+
         pinned.store(&self.leader, partition).await;
         self.resyncer.discard_page();
         self.cursor = to;
@@ -119,10 +125,12 @@ impl FeedExport {
         let mut dropped: BTreeMap<SpoolId, Vec<ClientId>> = BTreeMap::new();
         let rules_before = StatusRules::of(&self.leader.node);
         self.cursor = read.last.max(self.cursor);
+
         for entry in &read.entries {
             self.commit_at.get_or_insert_with(|| Instant::now() + OFFSET_COMMIT_DELAY);
             let planned = self.plan(feed_records::of_entry(&self.leader.node, self.partition, entry));
             bytes += planned.iter().map(Export::bytes).sum::<usize>();
+
             let planned = pinned.add(&self.leader, entry.position, planned);
             self.resyncer.observe(entry);
             if matches!(entry.transition, Transition::Connected | Transition::Disconnected(_)) {
@@ -134,21 +142,25 @@ impl FeedExport {
                     }
                 }
             }
+
             exports.extend(planned);
             if bytes >= BATCH_BYTES_MAX {
                 self.cursor = entry.position;
                 break;
             }
         }
+
         if !read.entries.is_empty() {
             // The offset must not pass events that a paused rule has missed before their resync is stored.
             let rules_after = StatusRules::of(&self.leader.node);
             rules_before.store(&self.leader).await?;
             rules_after.store(&self.leader).await?;
         }
+
         if exports.is_empty() && pinned.is_empty() {
             return Some(());
         }
+
         pinned.store(&self.leader, self.partition).await;
         let updates = self.resyncs_for(dropped);
         self.commit(exports, updates).await
@@ -158,10 +170,12 @@ impl FeedExport {
         if dropped.is_empty() {
             return Vec::new();
         }
+
         let updates = resync::status_sinks(&self.leader.node).into_iter().filter_map(|sink| {
             let action = ResyncAction::Request(dropped.remove(&SpoolId::Sink(sink.clone()))?);
             Some(ResyncUpdate { partition: self.partition, sink, action })
         });
+
         updates.collect()
     }
 

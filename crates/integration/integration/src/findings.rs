@@ -55,6 +55,7 @@ pub(crate) fn add_to_status(status: &mut SinkStatus, sink: &str, groups: &[Group
     let total = |id: SpoolId| groups.iter().map(|group| group.get(&id).dropped).sum();
     status.incomplete_rows = total(Finding::Discarded.spool(sink));
     status.repaired_rows = total(Finding::Repaired.spool(sink));
+
     for finding in Finding::ALL {
         let Some(text) = finding.current(sink, groups).filter(|_| status.is_enabled) else { continue };
         status.problems.push(match finding {
@@ -102,6 +103,7 @@ impl Findings {
                 self.note(finding, 0, text);
             }
         }
+
         loop {
             for finding in Finding::ALL {
                 let spool = finding.spool(sink);
@@ -111,6 +113,7 @@ impl Findings {
                     leader.try_change(SpoolChange::Report { spool, health, published: 0, dropped }).await;
                 }
             }
+
             sleep(STORE_INTERVAL).await;
         }
     }
@@ -125,6 +128,7 @@ mod tests {
         let findings = Findings::default();
         findings.note(Finding::Repaired, 2, "first".to_owned());
         findings.note(Finding::Repaired, 3, "last".to_owned());
+
         let now = Instant::now();
         let last = Health::Failing("last".to_owned());
         let taken = [now, now, now + QUIET_PERIOD].map(|at| findings.take(Finding::Repaired, at));

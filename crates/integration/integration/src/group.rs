@@ -118,6 +118,7 @@ async fn run_sink(
         initial_load::run(&leader, &name, &sink).await;
         std::future::pending::<()>().await
     };
+
     tokio::select! {
         () = client_ids::guard_sink(leader.clone(), name.clone(), sink.clone(), task) => {}
         () = placement::keep_stored(&leader, &name, &sink) => {}
@@ -133,13 +134,16 @@ async fn run_source(leader: GroupLeader, name: Arc<str>, settings: Arc<CompiledS
 
 pub(crate) async fn run(leader: GroupLeader) {
     let node = &leader.node;
+
     // With outdated settings, this node could skip events or send records to a target that has been replaced.
     while !node.catch_up.include_committed().await {
         sleep(CHECK_INTERVAL).await;
     }
+
     let partitions = node.replication.groups().topology().partitions;
     let own_feeds =
         || (0..partitions).map(PartitionId).filter(|partition| InboxGroup::for_partition(*partition) == leader.group);
+
     let mut sinks = Tasks::new(|sink: &Arc<CompiledSink>| sink.enabled && sink.is_republish());
     let mut sources = Tasks::new(|_| false);
     let mut feeds = Tasks::new(|_| false);
@@ -165,6 +169,7 @@ pub(crate) async fn run(leader: GroupLeader) {
             sleep(CHECK_INTERVAL).await;
         }
     };
+
     tokio::join!(
         reconcile,
         maintenance::run(&leader),

@@ -24,11 +24,13 @@ impl Retention {
         let node = &leader.node;
         let age_s = Option::as_ref(&node.history.load()).map(|one| one.age_s);
         let Some((age_s, bytes_max)) = age_s.zip(node.broker.exporter.history_limit()) else { return };
+
         let share = bytes_max / (node.replication.groups().inbox_groups().count() as u64).max(1);
         let checks_age = Instant::now() >= self.age_check_at;
         if checks_age {
             self.age_check_at = Instant::now() + AGE_CHECK_INTERVAL;
         }
+
         for id in [SpoolId::MessageHistory, SpoolId::ConnectionHistory] {
             if let Some(advance) = leader.inspect(|spools| spools.trim(&id, share)) {
                 leader.try_change(SpoolChange::Advance(advance)).await;
@@ -52,14 +54,18 @@ async fn remove_expired(leader: &GroupLeader, id: SpoolId, age_ms_max: u64) -> b
         let records = leader.read(&spool, to.offset, bytes_max).await.unwrap_or_default();
         let expired = records.iter().take_while(|one| ages.age_ms(one).is_none_or(|age| age > age_ms_max)).count();
         to = records[..expired].iter().fold(to, SpoolPosition::after);
+
         if expired < records.len().max(1) {
             break;
         }
+
         reads += 1;
     }
+
     if to != spool.head {
         let advance = Advance { spool: id, number: spool.number, from: spool.head, to, moved: Vec::new() };
         leader.try_change(SpoolChange::Advance(advance)).await;
     }
+
     reads == READS_MAX
 }

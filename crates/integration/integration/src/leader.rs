@@ -136,6 +136,7 @@ impl GroupLeader {
         if let Health::Failing(error) = &mut health {
             error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
         }
+
         let before = self.spool(id).health;
         match (&before, &health) {
             _ if before == health => return,
@@ -147,6 +148,7 @@ impl GroupLeader {
                 tracing::warn!(connector = ?id, group = self.group.0, ?error, "failed; retrying")
             }
         }
+
         self.change(SpoolChange::Report { spool: id.clone(), health, published: 0, dropped: 0 }).await;
     }
 
@@ -160,6 +162,7 @@ impl GroupLeader {
             offsets: offset..spool.tail.offset,
             bytes_max,
         };
+
         Ok(match read_spool(self.node.replication.groups(), &read).await? {
             SpoolPage::Records(records) => records,
             SpoolPage::RemovedBefore(_) => Vec::new(),

@@ -22,10 +22,12 @@ async fn remove_orphans(leader: &GroupLeader) {
     if !seen.is_empty() && leader.node.catch_up.include_committed().await {
         let rules = StatusRules::of(&leader.node);
         let confirmed = orphans(leader);
+
         // Removing a feed offset skips events, so their resync is stored first.
         if rules.store(leader).await.is_none() {
             return;
         }
+
         for change in seen.into_iter().filter(|change| confirmed.contains(change)) {
             leader.try_change(change).await;
         }
@@ -38,6 +40,7 @@ fn orphans(leader: &GroupLeader) -> Vec<SpoolChange> {
     if leader.node.replication.groups().cluster().replica().read().state.is_restoring() {
         return Vec::new();
     }
+
     let resources = leader.node.replication.groups().cluster().replica().read().state.resources().clone();
     let has_history = resources.count(HistoryKind::PATH) > 0;
     let is_orphan = |id: &SpoolId| match id {
@@ -53,15 +56,18 @@ fn orphans(leader: &GroupLeader) -> Vec<SpoolChange> {
         // They are removed with their sink.
         SpoolId::DeadLetters(_) | SpoolId::Retries(_) => false,
     };
+
     let needs_feeds = leader.node.exports_feeds();
     leader.inspect(|spools| {
         let removed = spools.all().iter().filter(|(id, _)| is_orphan(id));
+
         // Removing a source's own spool also removes its dead letters and its other state.
         let removed = removed.filter(|(id, _)| match id {
             SpoolId::SourceDeadLetters(name) => !spools.all().contains_key(&SpoolId::Source(name.clone())),
             _ => true,
         });
         let removed = removed.map(|(id, spool)| SpoolChange::Remove { spool: id.clone(), tail: spool.tail });
+
         // Without this, a later rule would start with old events.
         let offsets = spools.feed_offsets().iter().filter(|_| !needs_feeds);
         let reset = |(partition, at): (&_, &_)| SpoolChange::Feed {

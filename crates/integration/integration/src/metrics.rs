@@ -31,11 +31,13 @@ pub(crate) fn describe() {
     describe_gauge!(SINK_PENDING, Unit::Count, "records that wait for a sink, by inbox group");
     describe_gauge!(SINK_DEAD_LETTERS, Unit::Count, "dead letters of a sink, by inbox group");
     describe_gauge!(SINK_SPOOL_BYTES, Unit::Bytes, "size of a sink's pending records and dead letters, by inbox group");
+
     describe_gauge!(
         SINK_SPOOL_LIMIT,
         Unit::Bytes,
         "the limit for a sink's spool, which applies to all groups together"
     );
+
     describe_gauge!(SINK_LAG, Unit::Seconds, "age of the oldest record that waits for a sink, by inbox group");
     describe_gauge!(SINK_FAILING, Unit::Count, "1 while a sink cannot deliver, by inbox group");
     describe_counter!(SOURCE_RECORDS, Unit::Count, "records by source and result: published or dropped");
@@ -107,15 +109,18 @@ pub(crate) async fn report(leader: &GroupLeader) {
                         .load()
                         .get(name)
                         .map_or(0, |sink| leader.node.broker.exporter.spool_limit(name, sink));
+
                     set(SINK_PENDING, "sink", name, own.pending());
                     set(SINK_DEAD_LETTERS, "sink", name, own.dead.pending_records());
                     set(SINK_SPOOL_BYTES, "sink", name, own.bytes());
                     set(SINK_SPOOL_LIMIT, "sink", name, limit);
                     set(SINK_FAILING, "sink", name, is_failing);
+
                     // While the oldest record cannot be read, the lag grows from its last known value.
                     let oldest = oldest_at.entry(id.clone()).or_insert_with(Instant::now);
                     *oldest = oldest_pending_at(leader, own.oldest(name)).await.unwrap_or(*oldest);
                     set(SINK_LAG, "sink", name, oldest.elapsed().as_secs());
+
                     // Creates the series, which the ledger of losses increments.
                     counter!(SINK_RECORDS, "sink" => name.clone(), "result" => "dropped").increment(0);
                     count_settled(name, 0, 0, 0);
@@ -133,6 +138,7 @@ pub(crate) async fn report(leader: &GroupLeader) {
                 | SpoolId::SourceDeadLetters(_) => {}
             }
         }
+
         gauges.replace(values);
         sleep(REPORT_INTERVAL).await;
     }

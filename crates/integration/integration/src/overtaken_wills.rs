@@ -36,9 +36,11 @@ impl PublishTimes {
             self.record(key, record.id);
             return false;
         }
+
         if !self.has_overtaken(key, record.id) && !self.was_overtaken_before_start(node, one).await {
             return false;
         }
+
         // The times are from two clocks, so they alone must not suppress the last will of an offline client.
         let status = node.replication.presence().status(record.client_id.clone()).await;
         status.ok().is_none_or(|status| status.online)
@@ -51,6 +53,7 @@ impl PublishTimes {
         if !one.may_report_disconnect || unknown.is_empty() {
             return false;
         }
+
         let listing =
             node.replication.retained().list(TopicSelection { filter: &one.topic, prefix: "" }, None, 1).await;
         let origin = listing.ok().and_then(|mut listing| listing.messages.pop()?.origin);

@@ -66,6 +66,7 @@ pub(crate) async fn keep_stored(leader: &GroupLeader, name: &Arc<str>, sink: &Ar
                         sleep(CHECK_INTERVAL).await;
                     }
                 };
+
                 if timeout(FLUSH_TIMEOUT, flushed).await.is_err() {
                     tracing::warn!(
                         sink = &**name,
@@ -73,13 +74,16 @@ pub(crate) async fn keep_stored(leader: &GroupLeader, name: &Arc<str>, sink: &Ar
                         "moving a sink although a node has not confirmed it"
                     );
                 }
+
                 sleep(PROPAGATION_DELAY).await;
             }
+
             if let Some(revision) = revision_of(node, name, sink).await {
                 let change = PlacementChange::Move { group, pinned, revision };
                 leader.try_change(SpoolChange::Placement(name.clone(), change)).await;
             }
         }
+
         sleep(CHECK_INTERVAL).await;
     }
 }
@@ -102,6 +106,7 @@ pub(crate) async fn stop_if_changed(node: &Integration, name: &str, sink: &Arc<C
     {
         let _ = timeout(PROPAGATION_DELAY, node.catch_up.include_committed()).await;
     }
+
     while node.sinks.load().get(name) != Some(sink) {
         sleep(CHECK_INTERVAL).await;
     }
@@ -115,18 +120,22 @@ pub(crate) async fn wait_until_stored(node: &Integration, name: &str) -> Result<
         while !node.catch_up.include_committed().await {
             sleep(RETRY_DELAY).await;
         }
+
         loop {
             let Some(pinned) = node.sinks.load().get(name).map(|sink| pinned_group(node, name, sink)) else { return };
             let groups = node.replication.groups().inbox_groups();
             let stored = join_all(groups.map(|group| in_group(node, group, name))).await;
             let is_moving = stored.iter().flatten().any(|placement| placement.read_limit(pinned).is_some());
             on_timeout = if is_moving { Err(IntegrationError::ChangePending) } else { Ok(()) };
+
             if stored.iter().all(|placement| placement.as_ref().is_some_and(|one| one.pinned == pinned)) {
                 return;
             }
+
             sleep(RETRY_DELAY).await;
         }
     };
+
     let waited = timeout(STORE_TIMEOUT, wait).await;
     waited.or(on_timeout)
 }

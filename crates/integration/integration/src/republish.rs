@@ -50,6 +50,7 @@ pub(crate) fn sink(leader: &GroupLeader, name: &Arc<str>, settings: &CompiledSin
         limits.queue_messages /= groups;
         limits.queue_bytes /= groups;
     }
+
     Box::new(RepublishSink {
         leader: leader.clone(),
         name: name.clone(),
@@ -94,12 +95,14 @@ impl Progress<'_> {
         for (position, subscriber) in self.congested.drain() {
             self.outcome.records[position] = RecordOutcome::Congested(waiting_for(&subscriber));
         }
+
         // The sink loop would retry a record that fails after an unsettled one of its topic out of turn.
         for position in 0..self.batch.len() {
             if self.follows_failure(position) {
                 self.outcome.records[position] = RecordOutcome::Unsettled;
             }
         }
+
         self.outcome
     }
 
@@ -108,6 +111,7 @@ impl Progress<'_> {
         if self.follows_failure(position) {
             return;
         }
+
         let batch = self.batch;
         self.outcome.records[position] = match verdict(outcome) {
             Verdict::Published => RecordOutcome::Delivered,
@@ -141,6 +145,7 @@ impl RepublishSink {
     async fn admit(&mut self, publisher: &Republisher, progress: &mut Progress<'_>) -> Vec<(usize, AdmittedMessage)> {
         let node = &self.leader.node;
         let batch = progress.batch;
+
         let started = Instant::now();
         let mut admitted = Vec::new();
         let mut spool_bytes = 0;
@@ -149,6 +154,7 @@ impl RepublishSink {
             if progress.follows_failure(position) {
                 continue;
             }
+
             let mut record = match prepare(one, &node.config.source_limits) {
                 Ok(record) => record,
                 Err(outcome) => {
@@ -156,21 +162,25 @@ impl RepublishSink {
                     continue;
                 }
             };
+
             if record.message.retain && self.publish_times.is_superseded(node, one).await {
                 progress.outcome.records[position] = RecordOutcome::Delivered;
                 continue;
             }
+
             let sequence = self.attempts.sequence(&one.stream, one.sequence);
             let Some(mode) = self.attempts.mode(&record.message, self.leader.has_republished(&sequence)) else {
                 progress.outcome.records[position] = RecordOutcome::Delivered;
                 continue;
             };
+
             let mode = if retain_only::take_is_published(&mut record) { RepublishMode::RetainOnly } else { mode };
             let mut quota = std::pin::pin!(node.broker.publisher.wait_for_source_quota());
             if quota.as_mut().now_or_never().is_none() && timeout(QUOTA_TIMEOUT, quota).await.is_err() {
                 progress.settle(position, PublishOutcome::OverQuota { retry_after_ms: 1 });
                 break;
             }
+
             match publisher.admit(record, sequence, mode).await {
                 Ok(message) => {
                     self.flow.window.add(&one.record.message);
@@ -187,6 +197,7 @@ impl RepublishSink {
                     progress.outcome.records[position] = RecordOutcome::Rejected(reason)
                 }
             }
+
             if !self.flow.window.is_open()
                 || spool_bytes >= UNCOUNTED_BYTES_MAX
                 || started.elapsed() >= ADMISSION_TIME_MAX
@@ -194,6 +205,7 @@ impl RepublishSink {
                 break;
             }
         }
+
         admitted
     }
 }
@@ -213,11 +225,13 @@ async fn dispatch(
         if progress.follows_failure(position) {
             continue;
         }
+
         match publisher.dispatch(message).await {
             (PublishProgress::Complete(outcome), _) if !is_accepted(&outcome) => progress.settle(position, outcome),
             (dispatched, routed) => dispatches.push(async move { (position, routed, dispatched.outcome().await) }),
         }
     }
+
     let mut commits = Vec::with_capacity(dispatches.len());
     let mut groups = BTreeSet::new();
     let mut in_flight = Vec::new();
@@ -230,10 +244,12 @@ async fn dispatch(
             commits.push((position, publisher.commit(routed, leader.group)));
         }
     }
+
     // All are already proposed.
     for (position, committed) in commits {
         progress.settle(position, committed.await);
     }
+
     // The window sees only the messages that are in the inboxes, so those in transit could overflow them.
     join_all(groups.into_iter().map(|group| leader.wait_until_relayed(group))).await;
     drop(in_flight);
@@ -254,7 +270,9 @@ impl Sink for RepublishSink {
         let Some(publisher) = publisher else {
             return BatchOutcome::failed(ConnectorError::new(CLUSTER_UNAVAILABLE));
         };
+
         self.attempts.record_batch(batch.iter().map(|one| one.record.message.qos));
+
         let started = Instant::now();
         let mut progress =
             Progress { batch, outcome: BatchOutcome::default(), failed: HashMap::new(), congested: HashMap::new() };
@@ -263,18 +281,22 @@ impl Sink for RepublishSink {
             if remaining.is_empty() {
                 break;
             }
+
             let messages: Vec<&Message> = remaining.iter().map(|position| &*batch[*position].record.message).collect();
             let subscribers = &self.leader.node.broker.slow_subscribers;
             for (index, subscriber) in self.flow.open(&messages, |topics| subscribers.congested_topics(topics)).await {
                 progress.postpone(remaining[index], subscriber);
             }
+
             self.leader.stop_if_deposed().await;
             let admitted = self.admit(&publisher, &mut progress).await;
             dispatch(&self.leader, &publisher, admitted, &mut progress).await;
+
             if started.elapsed() >= BATCH_TIME_MAX {
                 break;
             }
         }
+
         progress.finish()
     }
 }

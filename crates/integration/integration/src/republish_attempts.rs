@@ -45,9 +45,11 @@ impl Attempts {
                 .is_some_and(|topic| self.retained_topics.contains(&topic))
                 .then_some(RepublishMode::RetainOnly);
         }
+
         if self.retained_topics.len() < RETAINED_TOPICS_MAX {
             self.retained_topics.extend(topic);
         }
+
         let is_once = self.has_qos_2 && message.qos > QoS::AtMostOnce;
         Some(if is_once { RepublishMode::ExactlyOnce } else { RepublishMode::AtLeastOnce })
     }

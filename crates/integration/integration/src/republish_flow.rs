@@ -37,17 +37,21 @@ impl SinkFlow {
             if self.window.is_open() {
                 return Vec::new();
             }
+
             if find_congested(self.window.topics_to_check()).await.0.is_empty() {
                 self.window.open([]);
                 return Vec::new();
             }
         }
+
         let mut topics = BTreeSet::from_iter(self.window.topics_to_check());
         topics.extend(queued_topics(next.iter().copied()));
+
         let started = Instant::now();
         loop {
             let (congested, is_complete) = find_congested(Vec::from_iter(topics.clone())).await;
             let topic_of: BTreeMap<_, _> = congested.iter().map(|one| (&one.client_id, &one.topic)).collect();
+
             // A subscriber that seems to have recovered may be on a node that has not responded.
             let is_reliable = is_complete || self.subscribers.iter().flatten().all(|id| topic_of.contains_key(id));
             if is_reliable || started.elapsed() >= WAIT_MAX {
@@ -55,6 +59,7 @@ impl SinkFlow {
                 self.subscribers = Some(topic_of.into_keys().cloned().collect());
                 return self.select_waiting(next, &congested);
             }
+
             sleep(POLL_DELAY_MAX).await;
         }
     }
@@ -64,6 +69,7 @@ impl SinkFlow {
             self.min_shares = HashMap::new();
             self.min_shares_since = Instant::now();
         }
+
         let mut by_topic: HashMap<_, _> = congested.iter().map(|one| (&one.topic, one)).collect();
         let mut waiting = Vec::new();
         for (index, message) in next.iter().enumerate().filter(|(_, message)| message.qos > QoS::AtMostOnce) {
@@ -76,6 +82,7 @@ impl SinkFlow {
                 by_topic.remove(&message.topic);
             }
         }
+
         waiting
     }
 }
@@ -101,6 +108,7 @@ mod tests {
     async fn open(flow: &mut SinkFlow, topics: &[&str]) -> (Vec<usize>, usize) {
         let messages = Vec::from_iter(topics.iter().copied().map(message));
         let queries = Cell::new(0);
+
         let congested = |topic: String| {
             Some(CongestedTopic { pressure: topic.parse().ok()?, client_id: ClientId::new(&topic).ok()?, topic })
         };
@@ -108,6 +116,7 @@ mod tests {
             queries.set(queries.get() + 1);
             std::future::ready((topics.into_iter().filter_map(congested).collect(), true))
         };
+
         let waiting = flow.open(&Vec::from_iter(&messages), find).await;
         (waiting.into_iter().map(|(index, _)| index).collect(), queries.get())
     }

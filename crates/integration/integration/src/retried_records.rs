@@ -21,6 +21,7 @@ pub(crate) async fn prepare(
     if retains(node, sink) {
         check_all(node, sink, records.iter_mut().collect()).await?;
     }
+
     let settings = node.sinks.load().get(sink).filter(|one| one.is_republish()).cloned();
     if let Some(settings) = settings {
         for chunk in records.chunks_mut(CONCURRENT_READS_MAX) {
@@ -31,6 +32,7 @@ pub(crate) async fn prepare(
             try_join_all(checks).await?;
         }
     }
+
     Ok(records.into_iter().map(Arc::new).collect())
 }
 
@@ -45,6 +47,7 @@ async fn mark_outdated(
         Ok((topic, _, rendered)) if rendered.message.retain => topic,
         _ => return Ok(()),
     };
+
     let listing = node.replication.retained().list(TopicSelection { filter: &topic, prefix: "" }, None, 1).await;
     let origin = listing.map_err(|_| IntegrationError::Unavailable)?.messages.pop().and_then(|one| one.origin);
     let mark = |message: &mut Message| message.properties.user.insert(0, (OUTDATED_PROPERTY.to_owned(), String::new()));
@@ -53,6 +56,7 @@ async fn mark_outdated(
     {
         *encoded = marked;
     }
+
     Ok(())
 }
 
@@ -81,6 +85,7 @@ pub(crate) async fn check_again(
     if retried.last().is_none_or(|offsets| offsets.end <= offset) {
         return Ok(());
     }
+
     let mut selected = Vec::new();
     for record in records {
         let is_retried = retried.iter().any(|offsets| offsets.contains(&offset));
@@ -89,6 +94,7 @@ pub(crate) async fn check_again(
             selected.push(record);
         }
     }
+
     check_all(&leader.node, sink, selected).await.map_err(|_| unavailable())
 }
 
@@ -118,11 +124,13 @@ async fn check_all(
         }
         topics.extend(try_join_all(checks).await?.into_iter().flatten());
     }
+
     let count = topics.len();
     if count > 0 {
         topics.truncate(LOGGED_TOPICS_MAX);
         tracing::warn!(sink, count, ?topics, "retrying records without the retain flag, because they may be outdated");
     }
+
     Ok(())
 }
 
@@ -139,15 +147,18 @@ async fn clear_outdated_retain(
     let page = node.replication.retained().matching(&record.message.topic, RetainedPosition::default()).await;
     let retained = page.map_err(|_| IntegrationError::Unavailable)?.messages.pop();
     let sinks = node.sinks.load();
+
     let rules = node.rules.load();
     let own = rules.iter().filter(|rule| rule.sinks.iter().any(|name| &**name == sink));
     let statements: Vec<_> = own.map(|rule| &rule.statement).collect();
     if sinks.get(sink).is_some_and(|settings| is_current(&record, retained, settings, &statements)) {
         return Ok(None);
     }
+
     // The flag does not change the size, from which the sink computes its offsets.
     if let Some(cleared) = edit_record(encoded, |message| message.retain = false) {
         *encoded = cleared;
     }
+
     Ok(Some(record.message.topic.clone()))
 }

@@ -19,12 +19,14 @@ pub(crate) fn is_current(
     if shares_remote_topic(topic, sink, rules) {
         return false;
     }
+
     let render = |record: Record| sink.render(record).ok().map(|(_, _, sent)| sent.message.payload.clone());
     let Some(sent) = render(record.clone()) else { return false };
     let Some(retained) = retained else { return sent.is_empty() };
     if !has_same_properties(&record.message, &retained) {
         return false;
     }
+
     let Ok(client_id) = ClientId::new(UNKNOWN) else { return false };
     let current = Record {
         id: MessageId::new(0, 0, 0),
@@ -33,11 +35,13 @@ pub(crate) fn is_current(
         address: UNKNOWN.into(),
         message: Arc::new(retained),
     };
+
     let fields = RecordFields::new(&current);
     let has_same_output = current.message.payload == record.message.payload
         || rules.iter().filter(|rule| rule.matches_topic(topic)).any(|rule| {
             rule.evaluate(&fields).is_ok_and(|output| output.payloads().last() == Some(&record.message.payload))
         });
+
     has_same_output && render(Record { message: record.message.clone(), ..current.clone() }) == Some(sent)
 }
 
@@ -78,11 +82,13 @@ mod tests {
     fn check(sql: &str, mut sink: Value, retried: &str, retained: &str) -> bool {
         sink["type"] = "mqtt".into();
         sink["url"] = "mqtt://127.0.0.1:1".into();
+
         let sinks = SinkKind::compile(vec![("out".into(), serde_json::from_value(sink).unwrap())]);
         let record = record_of(retried);
         let mut flipped = record.clone();
         Arc::make_mut(&mut flipped.message).retain = !record.message.retain;
         assert_eq!(encode_record(&flipped).spool_bytes(), encode_record(&record).spool_bytes());
+
         let retained = (!retained.is_empty()).then(|| event_message("a/t", retained.to_owned()));
         is_current(&record, retained, &sinks["out"], &[&RuleStatement::parse(sql).unwrap()])
     }

@@ -39,6 +39,7 @@ impl SourceLimits {
             (message.topic.len(), self.topic_bytes_max, "the topic exceeds limits.topic_bytes_max"),
             (topic_levels(&message.topic), self.topic_levels_max, "the topic exceeds limits.topic_levels_max"),
         ];
+
         match limits.into_iter().find(|(size, max, _)| *max > 0 && size > max) {
             Some((_, _, problem)) => Err(problem.to_owned()),
             None => Ok(message),
@@ -73,13 +74,16 @@ impl FetchSize {
         if elapsed < MEASURING_PERIOD {
             return false;
         }
+
         let possible = self.received / elapsed.as_secs() as usize * FETCH_SECONDS;
         self.received = 0;
         self.since = Instant::now();
+
         let before = self.bytes;
         if possible >= FETCH_FACTOR * before {
             self.bytes = possible.min(SourceOptions::default().fetch_bytes_max);
         }
+
         self.bytes > before
     }
 }

@@ -21,11 +21,13 @@ pub(crate) fn filter_history(leader: &GroupLeader, name: Arc<str>) -> FilterHist
     let mut histories = leader.source_clients.histories.lock().unwrap_or_else(PoisonError::into_inner);
     let sources = leader.node.sources.load();
     histories.retain(|known, _| sources.contains_key(known));
+
     let restore = |name: &Arc<str>| {
         let history = FilterHistory::default();
         history.remember(&leader.inspect(|spools| spools.source_state(name).cloned()).unwrap_or_default().filters);
         history
     };
+
     histories.entry(name).or_insert_with_key(restore).clone()
 }
 
@@ -41,10 +43,12 @@ pub(crate) async fn store(
         state.filters = filter_history(leader, name.clone()).filters();
         state.session = client_ids::session(leader, name, settings);
     }
+
     let is_stored = leader.inspect(|spools| spools.source_state(name) == Some(&state));
     if !is_stored {
         leader.change(SpoolChange::SourceState(name.clone(), state.clone())).await;
     }
+
     state
 }
 
@@ -95,11 +99,13 @@ impl Source for TrackedSource {
         if self.initial.is_none() {
             self.initial = Some(store(&self.leader, &self.name, &self.target, false).await);
         }
+
         let received = self.inner.receive().await;
         let records = received.map_err(|error| match self.problem() {
             Some(problem) => ConnectorError { message: format!("{}; {problem}", error.message), ..error },
             None => error,
         })?;
+
         store(&self.leader, &self.name, &self.target, true).await;
         Ok(records)
     }

@@ -59,6 +59,7 @@ impl Integration {
         catch_up: Arc<dyn CatchUp>,
     ) -> Self {
         crate::metrics::describe();
+
         let sinks = catalog.watch();
         let sources = catalog.watch();
         let history = catalog.watch();
@@ -103,8 +104,10 @@ impl Integration {
                         "no longer leading an inbox group; records in flight may be repeated"
                     );
                 }
+
                 is_current
             });
+
             for group in self.replication.groups().inbox_groups() {
                 let Some(leader) = GroupLeader::of(self, group).filter(|_| !running.contains_key(&group)) else {
                     continue;
@@ -114,6 +117,7 @@ impl Integration {
                 {
                     continue;
                 }
+
                 match runtime() {
                     Ok(runtime) => {
                         let mut task = JoinSet::new();
@@ -123,6 +127,7 @@ impl Integration {
                     Err(error) => tracing::error!(%error, "cannot start the threads for sinks and sources"),
                 }
             }
+
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -142,6 +147,7 @@ impl Integration {
                     .count();
                 self.broker.exporter.refresh_usage(nodes).await;
             }
+
             sleep(CHECK_INTERVAL).await;
         }
     }

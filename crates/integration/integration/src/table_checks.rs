@@ -38,6 +38,7 @@ impl TableChecks {
         if self.leader.group != InboxGroup(0) {
             return;
         }
+
         loop {
             sleep(OUTPUT_CHECK_INTERVAL).await;
             // The delivery reports the failures of the database.

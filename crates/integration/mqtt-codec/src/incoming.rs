@@ -96,12 +96,14 @@ fn publish(version: Version, packet: &mut BytesMut) -> Result<v5::Publish, Strin
     if packet[0] & 0b110 == 0b110 {
         return Err("PUBLISH with QoS 3".to_owned());
     }
+
     if version == Version::V5 {
         return match v5::Packet::read(packet, None).map_err(|error| error.to_string())? {
             v5::Packet::Publish(publish) => Ok(publish),
             _ => Err("expected PUBLISH".to_owned()),
         };
     }
+
     match v4::Packet::read(packet, usize::MAX).map_err(|error| error.to_string())? {
         v4::Packet::Publish(v4::Publish { dup, qos: level, retain, topic, pkid, payload }) => {
             Ok(v5::Publish { dup, qos: qos(level as u8), retain, topic: topic.into(), pkid, payload, properties: None })

@@ -103,6 +103,7 @@ mod tests {
             retain: true,
             properties: None,
         };
+
         v5::Packet::Connect(connect, Some(will), None)
     }
 

@@ -34,12 +34,14 @@ fn describe(version: Version, packet: &[u8], index: usize) -> Option<String> {
         [0xE0, 1, code] => BytesMut::from(&[0xE0, 2, code, 0][..]),
         _ => BytesMut::from(packet),
     };
+
     if version == Version::V311 {
         return match v4::Packet::read(&mut bytes, usize::MAX).ok()? {
             v4::Packet::ConnAck(ack) => Some(words(ack.code, None)),
             _ => Some("MQTT 3.1.1 reports no reason".to_owned()),
         };
     }
+
     Some(match v5::Packet::read(&mut bytes, None).ok()? {
         v5::Packet::ConnAck(ack) => words(ack.code, ack.properties.and_then(|all| all.reason_string)),
         v5::Packet::PubAck(ack) => words(ack.reason, ack.properties.and_then(|all| all.reason_string)),
@@ -63,6 +65,7 @@ fn words(code: impl Debug, text: Option<String>) -> String {
         }
         words.push(letter.to_ascii_lowercase());
     }
+
     match text {
         Some(text) if text != words => format!("{words} ({text})"),
         _ => words,

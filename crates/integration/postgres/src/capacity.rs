@@ -70,6 +70,7 @@ impl Capacity {
         let Some((headroom, used)) = usage.iter().map(|one| (one.headroom(percent), one.used)).min() else {
             return Capacity { concurrent_connects: size, ..Capacity::cautious(size) };
         };
+
         // Each pool gives up its part of a deficit.
         let change = if headroom < 0 { (headroom * open as isize).div_euclid(used.max(1)) } else { headroom };
         Capacity {

@@ -87,6 +87,7 @@ impl Connection {
             Purpose::Use => (history.primary.lock().clone(), STANDBY_RETRY_DELAY),
             Purpose::Compare => (None, COMPARISON_RETRY_DELAY),
         };
+
         let mut newest = None::<Primary>;
         let mut is_full = false;
         let started = Instant::now();
@@ -94,12 +95,14 @@ impl Connection {
         let mut problems = Vec::new();
         let mut order: Vec<_> = servers.iter().enumerate().collect();
         order.sort_by_cached_key(|(index, _)| silent.lock().get(index).copied());
+
         let target = config.url.target_session;
         let mut fallback = None;
         for (tried, (index, server)) in order.into_iter().enumerate() {
             if fallback.is_some() && silent.lock().get(&index).is_some_and(|at| at.elapsed() < retry_delay) {
                 break;
             }
+
             let shares = servers.len() - tried + usize::from(fallback.is_some());
             let share = config.connect_timeout.saturating_sub(started.elapsed()) / shares as u32;
             let limit = share.min(config.url.connect_timeout.unwrap_or(Duration::MAX));
@@ -108,6 +111,7 @@ impl Connection {
                 Ok((mut connection, is_suitable, rows)) => {
                     connection.primary = Primary::parse(index, &rows);
                     silent.lock().remove(&index);
+
                     let problem = match (target, connection.primary.clone()) {
                         (_, found) if history.is_replaced(found.as_ref()) => REPLACED,
                         (TargetSession::PreferStandby, _) if is_suitable => return Ok(connection),
@@ -121,6 +125,7 @@ impl Connection {
                                 fallback = Some(connection);
                                 newest = found;
                             }
+
                             continue;
                         }
                         (TargetSession::Standby | TargetSession::ReadOnly, _) => {
@@ -139,9 +144,11 @@ impl Connection {
                 }
             }
         }
+
         if newest.is_some() && !history.is_replaced(newest.as_ref()) {
             *history.primary.lock() = newest;
         }
+
         let error = if is_full { Error::TooManyConnections } else { Error::Connection };
         fallback.ok_or_else(|| error(problems.join("; ")))
     }
@@ -150,6 +157,7 @@ impl Connection {
     async fn open(config: &Config, server: &Server, limit: Duration) -> Result<(Self, bool, Rows), Error> {
         let (wire, process_id) = startup::open(config, server, limit).await?;
         let mut connection = Connection { primary: None, wire, process_id, state: State::Idle };
+
         // A pooler does not pass on the parameters with which a server reports this.
         let condition = match config.url.target_session {
             // PgBouncer accepts logins while its database is down.
@@ -160,8 +168,10 @@ impl Connection {
             TargetSession::ReadWrite => "current_setting('transaction_read_only') = 'off'",
             TargetSession::ReadOnly => "current_setting('transaction_read_only') = 'on'",
         };
+
         let mut statements = vec![Statement::from(format!("SELECT {condition} AS suitable").as_str())];
         statements.extend(config.url.has_several_hosts().then(|| primary::QUERY.into()));
+
         let mut results = match connection.query(&statements, limit).await {
             // Some compatible databases have no timelines.
             Err(Error::Server(_)) => connection.query(&statements[..1], limit).await,
@@ -191,6 +201,7 @@ impl Connection {
         if matches!(state, State::Broken | State::Abandoned) {
             return Err(Error::Connection("the connection to the database is closed".to_owned()));
         }
+
         for group in groups {
             let mut previous = None;
             for statement in *group {
@@ -198,6 +209,7 @@ impl Connection {
             }
             frontend::sync(&mut self.wire.output);
         }
+
         self.wire.budget = RESPONSE_BYTES_MAX + RESPONSE_BYTES_PER_REQUEST_BYTE * self.wire.output.len();
         let mut results = Vec::with_capacity(groups.len());
         for group in groups {
@@ -208,6 +220,7 @@ impl Connection {
                 result => results.push(result),
             }
         }
+
         self.wire.shrink();
         self.state = state;
         Ok(results)

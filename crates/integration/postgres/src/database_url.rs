@@ -97,10 +97,12 @@ impl DatabaseUrl {
         if text.len() > URL_BYTES_MAX || text.contains(|one: char| one.is_whitespace() || "#\\".contains(one)) {
             return Err(EXPECTED.to_owned());
         }
+
         let urls = split_hosts(text).ok_or(EXPECTED)?;
         if urls.len() > HOSTS_MAX {
             return Err(format!("list at most {HOSTS_MAX} hosts"));
         }
+
         let url = urls.first().ok_or(EXPECTED)?;
         let mut parsed = DatabaseUrl {
             servers: urls.iter().map(Server::of).collect::<Result<_, _>>()?,
@@ -116,15 +118,18 @@ impl DatabaseUrl {
             application_name: None,
             connect_timeout: None,
         };
+
         for (index, (name, value)) in url.query_pairs().enumerate() {
             if !parsed.set_security(&name, &value)? && !parsed.set_session(&name, &value)? {
                 // The name could be a part of a password.
                 return Err(format!("parameter {} after the ? is not supported; remove it", index + 1));
             }
         }
+
         if parsed.requires_channel_binding && parsed.ssl_mode == Some(SslMode::Disable) {
             return Err("channel_binding=require cannot be used with sslmode=disable".to_owned());
         }
+
         Ok(parsed)
     }
 
@@ -147,6 +152,7 @@ impl DatabaseUrl {
             ("channel_binding" | "gssencmode", "prefer" | "disable") => {}
             _ => return Ok(false),
         }
+
         Ok(true)
     }
 
@@ -180,6 +186,7 @@ impl DatabaseUrl {
             }
             _ => return Ok(IGNORED_PARAMETERS.split(' ').any(|ignored| ignored == name)),
         }
+
         Ok(true)
     }
 
@@ -208,6 +215,7 @@ fn split_hosts(text: &str) -> Option<Vec<Url>> {
     let (scheme, rest) = text.split_once("://")?;
     let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
     let (login, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+
     // An `@` in the path is the end of a password with a slash.
     let is_valid = |url: &Url| {
         matches!(url.scheme(), "postgres" | "postgresql") && url.port() != Some(0) && !url.path().contains('@')

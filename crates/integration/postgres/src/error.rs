@@ -75,6 +75,7 @@ impl ServerError {
                 _ => {}
             }
         }
+
         Ok(error)
     }
 }

@@ -141,6 +141,7 @@ impl Inventory {
                 counts.idle.extend(last);
                 is_due = counts.capacity.connections < self.size || (counts.has_usage && counts.open() > 1);
             });
+
             if is_due && let Ok((mut pooled, since)) = self.permit().await.take_idle(|_| true) {
                 pooled.idle_since = Some(since);
                 if let Ok(usage) = self.read_usage(&mut pooled, USAGE_TIMEOUT).await {
@@ -167,6 +168,7 @@ impl<'a> Permit<'a> {
             taken = counts.idle.pop();
             counts.lent += usize::from(taken.is_some());
         });
+
         let Some((connection, since)) = taken else { return Err(self) };
         Ok((PooledConnection { connection: Some(connection), is_reused: true, idle_since: None, permit: self }, since))
     }

@@ -89,6 +89,7 @@ impl Pool {
                     result
                 }
             };
+
             match result {
                 Err(Error::Connection(_)) if is_reused => {
                     *pooled = self.connect().await?;
@@ -97,6 +98,7 @@ impl Pool {
                 result => result,
             }
         };
+
         tokio::time::timeout(timeout, run).await.unwrap_or(Err(Error::Timeout))
     }
 
@@ -112,12 +114,15 @@ impl Pool {
         if unanswered.is_some_and(|began| began.elapsed() < timeout) {
             return None;
         }
+
         *unanswered = Some(Instant::now());
+
         let mut connection = self.connect().await.ok()?;
         let result = connection.query(statements, timeout).await;
         if matches!(result, Err(Error::Connection(_) | Error::Timeout)) {
             return None;
         }
+
         *unanswered = None;
         Some((connection, result))
     }
@@ -151,14 +156,17 @@ impl Pool {
                 tokio::join!(inventory.maintain(), endpoint.watch_primary(&inventory));
             }])
         });
+
         let permit = match permit.take_idle(|one| !self.endpoint.history.is_replaced(one.primary.as_ref())) {
             Ok((pooled, _)) => return Ok(pooled),
             Err(permit) => permit,
         };
+
         let connected = self.connect().await;
         if matches!(connected, Err(Error::TooManyConnections(_))) {
             self.inventory.note_refusal();
         }
+
         permit.add(connected?).await
     }
 

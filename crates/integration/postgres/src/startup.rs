@@ -63,6 +63,7 @@ pub(crate) fn explain(error: Error, server: &Server, limit: Duration) -> String 
         Error::TooLarge => OTHER_PROTOCOL.to_owned(),
         other => other.to_string(),
     };
+
     // With TLS 1.3, these alerts arrive after the handshake.
     let is_alert = |name: &&str| problem.contains(&format!("fatal alert: {name}"));
     let is_rejected = ["Certificate", "BadCertificate", "UnsupportedCertificate", "UnknownCA"].iter().any(is_alert);
@@ -80,6 +81,7 @@ async fn connect_any(addresses: &[SocketAddr], limit: Duration) -> io::Result<Tc
         if let Some(address) = untried.next() {
             attempts.spawn(TcpStream::connect(*address));
         }
+
         let Ok(finished) = timeout(delay, attempts.join_next()).await else { continue };
         match finished.ok_or(error)?? {
             Ok(socket) => return Ok(socket),
@@ -96,10 +98,12 @@ fn explain_handshake(error: &str, ca_option: &str) -> String {
              and any intermediates, or use sslmode=no-verify to encrypt without verifying the server"
         );
     }
+
     if is_any(&["UnsupportedSignatureAlgorithm", "HandshakeFailure", "ProtocolVersion"]) {
         let needs = "TLS 1.2 or later with ECDHE, and SHA-2 certificates with RSA, P-256, P-384 or Ed25519 keys";
         return format!("the TLS handshake failed: {error}; the server must offer {needs}");
     }
+
     // libpq also accepts a common name, and version 1 certificates.
     if is_any(&["not valid for name", "NotValidForName", "UnsupportedCertVersion"]) {
         return format!(
@@ -107,6 +111,7 @@ fn explain_handshake(error: &str, ca_option: &str) -> String {
              unless you use sslmode=verify-ca with {ca_option}"
         );
     }
+
     format!("the TLS handshake failed: {error}")
 }
 
@@ -119,11 +124,14 @@ async fn dial(config: &Config, server: &Server, limit: Duration) -> Result<(Box<
         io::ErrorKind::ConnectionRefused => failure("connection refused; check the address and that the server runs"),
         _ => failure(error.to_string()),
     })?;
+
     socket.set_nodelay(true)?;
     let Some(tls) = &config.tls else { return Ok((Box::new(socket), Vec::new())) };
+
     let mut request = BytesMut::new();
     frontend::ssl_request(&mut request);
     socket.write_all(&request).await?;
+
     // Exactly one byte is read, so that no plain text can pass for a part of the encrypted stream.
     match socket.read_u8().await? {
         b'S' => {}
@@ -132,6 +140,7 @@ async fn dial(config: &Config, server: &Server, limit: Duration) -> Result<(Box<
         b'E' => return Err(failure("the server rejected the connection before TLS; check its log and its limits")),
         _ => return Err(failure(OTHER_PROTOCOL)),
     }
+
     let name = ServerName::try_from(server.host.clone()).map_err(|_| failure("invalid host name for TLS"))?;
     let stream = TlsConnector::from(tls.clone()).connect(name, socket).await;
     let stream = stream.map_err(|error| failure(explain_handshake(&error.to_string(), config.ca_option)))?;
@@ -146,8 +155,10 @@ async fn log_in(wire: &mut Wire, config: &Config, end_point: &[u8]) -> Result<i3
     let parameters = [("user", user), ("database", database), ("client_encoding", "UTF8"), ("application_name", name)];
     let options = config.url.options.as_deref().map(|options| ("options", options));
     frontend::startup_message(parameters.into_iter().chain(options), &mut wire.output)?;
+
     let password = config.password.as_deref().map(str::as_bytes);
     let password = || password.ok_or_else(|| failure("the server requires a password, and none is set"));
+
     let mut scram: Option<ScramSha256> = None;
     let mut needs_binding = config.url.requires_channel_binding;
     let mut process_id = 0;
@@ -211,12 +222,14 @@ mod tests {
         if !rollcall_test_platforms::linux_provides("a listener that does not respond") {
             return;
         }
+
         let listeners = [0, 8].map(|backlog| {
             let socket = TcpSocket::new_v4().unwrap();
             socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
             socket.listen(backlog).unwrap()
         });
         let addresses = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
+
         // Linux does not respond while a listener's queue is full.
         let _queued = TcpStream::connect(addresses[0]).await.unwrap();
         let socket = timeout(Duration::from_secs(30), connect_any(&addresses, Duration::from_secs(600))).await;

@@ -51,6 +51,7 @@ impl Statement {
         if previous.is_none_or(|previous| previous.sql != self.sql || previous.types != self.types) {
             frontend::parse("", &self.sql, self.types.iter().copied(), buffer)?;
         }
+
         let formats = self.parameters.iter().map(|one| i16::from(matches!(one, Parameter::Binary(_))));
         let write = |parameter: &Parameter, buffer: &mut BytesMut| {
             buffer.extend_from_slice(match parameter {
@@ -60,6 +61,7 @@ impl Statement {
             });
             Ok(IsNull::No)
         };
+
         frontend::bind("", "", formats, &self.parameters, write, None, buffer)
             .map_err(|_| io::Error::other("a statement has too many parameters"))?;
         frontend::describe(b'P', "", buffer)?;

@@ -43,6 +43,7 @@ impl Wire {
                     return Ok(message);
                 }
             }
+
             tokio::time::timeout(timeout, poll_fn(|cx| self.poll_transfer(cx))).await.map_err(|_| Error::Timeout)??;
         }
     }
@@ -63,6 +64,7 @@ impl Wire {
                 written
             }
         };
+
         Poll::Ready(if transferred == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) })
     }
 

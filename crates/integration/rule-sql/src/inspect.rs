@@ -28,6 +28,7 @@ pub(crate) fn comparisons(tree: &Tree) -> impl Iterator<Item = (&[Segment], Oper
                 (Kind::Literal(Value::Text(text)), _) => Operand::Text(text),
                 _ => Operand::Name(operand.as_path()?),
             };
+
             Some((path, operand))
         })
     })
@@ -73,6 +74,7 @@ pub(crate) fn resolve_names(tree: &mut Tree, filters: &[String], event_fields: &
     if tree.dialect == Dialect::Aws {
         return;
     }
+
     // A statement that distinguishes events by their topic needs that meaning of the name.
     let tests_event_topic = comparisons(tree).any(|(path, operand)| {
         first_key(path) == "topic"
@@ -81,6 +83,7 @@ pub(crate) fn resolve_names(tree: &mut Tree, filters: &[String], event_fields: &
     });
     tree.names.topic_is_filter =
         !tests_event_topic && filters.iter().filter_map(|filter| Event::of_topic(filter)).any(Event::is_subscription);
+
     let in_where: BTreeSet<_> = tree.condition.iter().flat_map(Node::names).map(first_key).collect();
     for (index, item) in tree.select.iter().enumerate() {
         let Some((name, node)) = item.named() else { continue };
@@ -90,12 +93,14 @@ pub(crate) fn resolve_names(tree: &mut Tree, filters: &[String], event_fields: &
         if tree.dialect == Dialect::Emqx || !is_input {
             tree.names.aliases.insert(name.to_owned(), node.as_path().map(<[_]>::to_vec));
         }
+
         // A basic statement reads a renamed field from the message.
         let is_output = |target: &Option<_>| !tree.is_basic || target.is_none();
         if in_where.contains(name) && tree.names.aliases.get(name).is_some_and(is_output) {
             tree.names.outputs_before_where = index + 1;
         }
     }
+
     // In a message, `reason` is the publisher's own data.
     if filters.iter().all(|filter| is_event_topic(filter)) {
         respell_reasons(tree);
@@ -109,6 +114,7 @@ fn respell_reasons(tree: &mut Tree) {
         Item::Star => None,
         Item::Spread(node) | Item::Value(node) | Item::Output { node, .. } => Some(node),
     });
+
     let mut pending: Vec<_> = outputs.chain(&mut tree.condition).collect();
     while let Some(node) = pending.pop() {
         let tested = tested_name(node).filter(|(path, _)| event_field(&tree.names, path) == Some("reason"));
@@ -118,6 +124,7 @@ fn respell_reasons(tree: &mut Tree) {
                 child.kind = Kind::Literal(other.into());
             }
         }
+
         pending.extend(&mut node.children);
     }
 }

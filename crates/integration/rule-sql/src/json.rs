@@ -45,6 +45,7 @@ impl Reader<'_> {
                 let key = self.string().filter(|_| self.accept(':'))?;
                 fields.insert(key, self.value(depth + 1)?);
             }
+
             Some(fields.into())
         } else if self.0.starts_with('"') {
             self.string().map(Value::from)
@@ -64,6 +65,7 @@ impl Reader<'_> {
         let length = self.0.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count();
         let word;
         (word, self.0) = self.0.split_at(length);
+
         match word {
             "true" | "false" => Some((word == "true").into()),
             "null" => Some(Value::Null),

@@ -29,6 +29,7 @@ impl Operator {
     pub(crate) fn apply(self, left: &Value, right: &Value, dialect: Dialect, work: &Work) -> Evaluated<Value> {
         work.copy(left)?;
         work.copy(right)?;
+
         // Devices often put numbers in quotes, and the other operators convert those.
         let is_sum = || {
             dialect == Dialect::Rollcall
@@ -38,6 +39,7 @@ impl Operator {
         if self == Operator::Add && (left.as_str().is_some() || right.as_str().is_some()) && !is_sum() {
             return Ok([left.to_text(dialect)?, right.to_text(dialect)?].concat().into());
         }
+
         let number = if dialect == Dialect::Emqx { Value::as_number } else { Value::to_number };
         let Some((a, b)) = number(left).zip(number(right)) else {
             return Err(invalid(format!("expected numbers, not {} and {}", left.type_name(), right.type_name())));
@@ -45,18 +47,21 @@ impl Operator {
         if matches!(self, Operator::Divide | Operator::IntegerDivide | Operator::Remainder) && to_float(b) == 0.0 {
             return Err(invalid("division by zero"));
         }
+
         let truncates = dialect == Dialect::Aws && matches!((left, right), (Value::Integer(_), Value::Integer(_)));
         if let (Number::Integer(a), Number::Integer(b)) = (a, b)
             && (self != Operator::Divide || truncates)
         {
             return self.on_integers(a, b).map(Value::Integer).ok_or_else(|| invalid("the result exceeds 128 bits"));
         }
+
         if dialect == Dialect::Aws {
             work.spend(DECIMAL_COST)?;
             if let Some(exact) = self.on_decimals(a, b) {
                 return Value::float(exact);
             }
         }
+
         let a = to_float(a);
         let b = to_float(b);
         Value::float(match self {
@@ -96,6 +101,7 @@ impl Operator {
                 (self.on_integers(shift(a, a_exponent - common)?, shift(b, b_exponent - common)?)?, common)
             }
         };
+
         format!("{digits}e{exponent}").parse().ok()
     }
 }
@@ -122,6 +128,7 @@ pub(crate) fn compare(
         work.read(right)?;
         Ok(left.to_number().zip(right.to_number()).and_then(|(a, b)| a.compare(b)))
     };
+
     let ordering = match dialect {
         Dialect::Rollcall => match (left, right) {
             (Value::Text(_), Value::Text(_)) | (Value::Bytes(_), Value::Bytes(_)) => Some(order(left, right, work)?),
@@ -143,6 +150,7 @@ pub(crate) fn compare(
             _ => order(left, right, work)?,
         }),
     };
+
     Ok(ordering.map(|ordering| operator.holds_for(ordering)))
 }
 
@@ -167,6 +175,7 @@ pub(crate) fn total_order(left: &Value, right: &Value) -> Ordering {
         Value::Array(_) => 6,
         Value::Text(_) | Value::Bytes(_) => 7,
     };
+
     order_by_rank(left, right, rank)
 }
 

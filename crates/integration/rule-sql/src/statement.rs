@@ -41,10 +41,12 @@ impl Statement {
                 options.dialect.is_none()
                     && Statement::compile(text, Options { dialect: Some(*dialect), ..options }).is_ok()
             };
+
             let others: Vec<_> = [Dialect::Emqx, Dialect::Aws].into_iter().filter(accepts).map(Dialect::name).collect();
             if !others.is_empty() {
                 error.problem += &format!("; the statement is valid with the dialect {}", others.join(" or "));
             }
+
             error
         })
     }
@@ -57,6 +59,7 @@ impl Statement {
             if index == FILTERS_MAX {
                 return Err(error(format!("a statement can have at most {FILTERS_MAX} topic filters")));
             }
+
             check_topic_filter(&source.filter).map_err(|problem| error(problem.to_string()))?;
             for filter in topics::translate(&source.filter, tree.dialect).map_err(error)? {
                 check_filter(&filter, events).map_err(error)?;
@@ -64,20 +67,25 @@ impl Statement {
                 filters.push(filter);
             }
         }
+
         if filters.is_empty() {
             filters.push(format!("{AWS_INGEST}{}/#", if rule.is_empty() { "+" } else { rule }));
         }
+
         let selected = events.iter().filter(|(topic, _)| filters.iter().any(|filter| filter_matches(filter, topic)));
         let event_fields = selected.flat_map(|(_, fields)| fields).copied().collect();
         inspect::resolve_names(&mut tree, &filters, &event_fields);
+
         if let Some((at, problem)) = check::unsupported(&tree, &filters) {
             return Err(SyntaxError::at(text, at, problem));
         }
+
         let is_expensive = tree.for_each.is_some()
             || tree.nodes().any(|node| match &node.kind {
                 Kind::Call(function, _) => function.is_expensive(),
                 kind => matches!(kind, Kind::Query { .. } | Kind::Range(..)),
             });
+
         Ok(Statement {
             tree,
             rule: rule.to_owned(),
@@ -105,6 +113,7 @@ impl Statement {
             (Dialect::Aws, None) => !input.topic().starts_with(AWS_EVENTS),
             _ => !input.is_sample || self.matches_topic(input.topic()),
         };
+
         if is_selected {
             evaluate(&self.tree, &self.rule, input, iteration)
         } else {
@@ -199,6 +208,7 @@ impl Statement {
             Item::Star => native::is_built_in(field).then_some(field == "payload"),
             Item::Spread(_) | Item::Value(_) => Some(false),
         });
+
         last == Some(true) && self.tree.dialect == Dialect::Rollcall && !self.tree.is_variable("payload")
     }
 
@@ -215,6 +225,7 @@ impl Statement {
                 _ => item.named().is_none_or(|(name, _)| name == field),
             })
         };
+
         self.passes_payload()
             || field == "payload_encoding"
             || has(field)

@@ -86,6 +86,7 @@ pub(crate) fn translate(filter: &str, dialect: Dialect) -> Result<Vec<String>, S
         }
         Dialect::Aws => filter_matches(filter, &event.aws_topic(aws_client_id(filter).unwrap_or("id"))),
     };
+
     let mut filters: Vec<_> =
         Event::ALL.into_iter().filter(is_selected).map(|event| event.topic().to_owned()).collect();
     let unsupported = |topic: fn(Event) -> String| {
@@ -109,6 +110,7 @@ pub(crate) fn translate(filter: &str, dialect: Dialect) -> Result<Vec<String>, S
         }
         _ => filters.push(filter.to_owned()),
     }
+
     Ok(filters)
 }
 

@@ -172,6 +172,7 @@ impl Value {
                         json.insert(format!("{key}_encoding"), "base64".into());
                     }
                 }
+
                 json.into()
             }
         }
@@ -191,9 +192,11 @@ pub(crate) fn fixed_decimals(float: f64, decimals: usize) -> String {
     if float.abs() > u128::MAX as f64 {
         return format!("{float}{}", &format!("{:.decimals$}", 0.0)[1..]);
     }
+
     if decimals > f64::DIGITS as usize {
         return format!("{float:.decimals$}");
     }
+
     let scale = 10_f64.powi(decimals as i32);
     format!("{:.decimals$}", float.trunc() + (float.fract() * scale).round() / scale)
 }

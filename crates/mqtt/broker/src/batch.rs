@@ -72,6 +72,7 @@ impl State {
             self.settle(admission);
             self.credit.set(admission.credit());
         }
+
         let Some(left) = self.credit.get().checked_sub(1) else { return false };
         self.credit.set(left);
         self.uncharged.update(|count| count + 1);
@@ -111,9 +112,11 @@ pub(crate) fn close(admission: &dyn Admission, count: impl FnOnce(MessageCounts)
         batch.leased.set(None);
         batch.credit.set(0);
         batch.settle(admission);
+
         let take = |counters: &[Cell<u64>; 3]| counters.each_ref().map(Cell::take);
         count(MessageCounts { received: take(&batch.received), sent: take(&batch.sent) });
     });
+
     WAKERS.with_borrow_mut(|wakers| wakers.drain(..).for_each(Waker::wake));
 }
 

@@ -106,16 +106,19 @@ impl Broker {
             files,
             memory,
         } = extensions;
+
         let losses = inbox_log.as_ref().map_or_else(Arc::default, |log| log.losses());
         let config = Arc::new(config);
         let metrics = Arc::new(Metrics::new(losses.clone()));
         let counted = Arc::clone(&metrics);
         catalog.listen::<TopicMetricKind>(move |filters| counted.topics.set_filters(filters));
+
         let node_name = config.node_name.clone();
         let cluster_id = config.cluster_id.clone();
         let export_config = ExportConfig { node_name, cluster_id, spool_bytes: config.spool_bytes };
         let accounting = Box::new(ExportAccounting(admission.clone(), metrics.clone()));
         let exporter = Exporter::new(export_config, accounting, inbox_log.clone(), &catalog);
+
         let peer_client = PeerClient { links: session_links };
         let resources = Resources {
             traces: Arc::new(TraceLog::new(peer_client.clone(), config.trace_steps)),
@@ -143,6 +146,7 @@ impl Broker {
             session_tasks: TaskTracker::new(),
             publish_tasks: TaskTracker::new(),
         };
+
         let session_events = SessionEvents::new(&resources);
         let inboxes = Inboxes::new(&resources, &session_events, inbox_log);
         let limits = InstanceLimits::new(&resources, &inboxes);
@@ -150,11 +154,13 @@ impl Broker {
         let delivery = LocalDelivery::new(&resources, &session_events);
         let shared = SharedDispatcher::new(&resources, &inboxes, &delivery);
         let sessions = Sessions::new(&resources, &session_events, &inboxes, &limits, &shared);
+
         let claims = Arc::new(ClaimTracker::default());
         let system_topics =
             SystemTopics::new(&resources, &limits, &delivery, &sessions, &inboxes, retained_store.clone());
         let retained = Retained::new(&resources, &delivery, &system_topics, retained_store);
         let inbox_writer = InboxWriter::new(&resources, &inboxes, &shared);
+
         let queue_check = QueueCheck::new(&resources, &inboxes);
         let point_to_point = PointToPoint::new(&resources, &delivery);
         let locator = Locator::new(&resources, &connections.1);
@@ -169,10 +175,12 @@ impl Broker {
             &point_to_point,
             &locator,
         );
+
         let slow_subscribers = SlowSubscribers::new(&resources, &inboxes);
         let wills = Wills::new(&resources, &inboxes, &delivery, &shared, &claims, &retained, &publisher);
         let events = Events::new(&resources, &session_events, &delivery, &shared, &inbox_writer);
         let access = AccessEnforcer::new(&resources, &session_events, &inboxes, &limits, &sessions);
+
         let share_cleanup = ShareCleanup::new(&resources, &inboxes);
         let subscriber = SubscribeHandler::new(
             &resources,
@@ -186,12 +194,14 @@ impl Broker {
             &wills.new_routes,
             &delivery.unrouted,
         );
+
         let server_subscriber = ServerSubscriber::new(&subscriber, &retained);
         let auto_subscriber = AutoSubscriber::new(&resources, catalog.watch(), &server_subscriber);
         let inbox_reader = InboxReader::new(&resources, &inboxes, &delivery, &sessions);
         let inbox_maintenance = GroupMaintainer::new(&resources, &session_events, &inboxes, &shared);
         let shared_lag = SharedLag::new(&resources, &inboxes);
         let authorizer = ConnectAuthorizer::new(&resources, &limits, authenticators, identities);
+
         let attacher = InboxAttacher::new(
             &resources,
             &session_events,
@@ -202,6 +212,7 @@ impl Broker {
             &inbox_reader,
             &wills.catch_up,
         );
+
         let connector = Connector::new(
             &resources,
             &inboxes,
@@ -216,14 +227,17 @@ impl Broker {
             &overload,
             &delivery,
         );
+
         let refreshes = LoginRefreshes::new(&resources, &access, &wills);
         let admin = LocalAdmin::new(&resources, &inboxes, &limits, &sessions, &retained, &subscriber, refreshes);
         let calls = Calls::new(&resources, &locator);
         let data_plane = HttpDataPlane::new(&resources, &publisher, &calls);
         let peer_server = PeerServer::new(&resources, &inboxes, &wills, &connector.coordinator, &admin, &calls);
+
         let drainer = Drainer::new(&resources);
         let shedder = Shedder::new(&resources, &drainer);
         let reconciler = Reconciler::new(&resources, &events);
+
         let member_loads = MemberLoads::new(&resources, &inboxes);
         let export_flush = ExportFlush::new(&resources);
         let Resources { lease, sockets, exporter, traces, refusals, packet_traces, .. } = resources;

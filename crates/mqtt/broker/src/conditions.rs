@@ -49,9 +49,11 @@ impl ConditionEvaluator {
                 }
                 fields.into_postponed()
             };
+
             while !postponed.is_empty() {
                 postponed = self.take_turn(message, publisher, postponed, &mut known, &mut exceeds_limits).await;
             }
+
             round += 1;
         }
     }
@@ -83,8 +85,10 @@ impl ConditionEvaluator {
                 results.push((condition.id, fields.passes(&condition)));
                 began.get_or_insert_with(Instant::now);
             }
+
             (results, conditions, fields.exceeds_limits())
         });
+
         let (results, remaining, has_exceeded) = turn.await.unwrap_or_default();
         known.extend(results);
         *exceeds_limits |= has_exceeded;

@@ -49,6 +49,7 @@ impl HttpDataPlane {
             if *in_force == 0 {
                 return Err(KeepAliveError::Disabled);
             }
+
             // Write under the lock, so that the connection and the record see concurrent changes in the same order.
             let recorded = self.store.record_keep_alive(client_id, epoch, keep_alive_s);
             let recorded = recorded.map_err(|_| KeepAliveError::Unavailable { may_have_happened: false })?;
@@ -56,6 +57,7 @@ impl HttpDataPlane {
             connection.signals.change_keep_alive(keep_alive_s);
             recorded
         };
+
         match recorded.await {
             Ok(true) => Ok(()),
             Ok(false) => Err(KeepAliveError::NotConnected),
@@ -98,10 +100,12 @@ impl DataPlane for HttpDataPlane {
             {
                 changed = owners.change_keep_alive(node, client_id, epoch, keep_alive_s).await;
             }
+
             if changed != Err(KeepAliveError::NotConnected) {
                 return changed;
             }
         }
+
         // The claim exists, but its connection is not open yet or has already closed.
         Err(KeepAliveError::Unavailable { may_have_happened: false })
     }

@@ -42,9 +42,11 @@ impl Enricher {
         if account.device_properties.is_none() && !self.rules.is_configured() {
             return Cow::Borrowed(message);
         }
+
         let Some(properties) = self.new_properties(client_id, account, message, id) else {
             return Cow::Borrowed(message);
         };
+
         let Message { ref topic, ref payload, qos, retain, .. } = **message;
         Cow::Owned(Arc::new(Message { topic: topic.clone(), payload: payload.clone(), qos, retain, properties }))
     }

@@ -146,6 +146,7 @@ fn take_loads(
             loads.push(MemberLoad { client_id, node, inbox, wait_ms });
         }
     }
+
     Some(loads)
 }
 

@@ -40,12 +40,14 @@ pub fn describe_metrics() {
     describe_counter!(CONNECTS, Unit::Count, "CONNECTs by result");
     describe_counter!(DISCONNECTS, Unit::Count, "connections that held a claim and ended, by reason");
     describe_counter!(MESSAGES_RECEIVED, Unit::Count, "messages received from clients, by QoS");
+
     describe_counter!(MESSAGES_SENT, Unit::Count, "messages queued to be sent to clients, by QoS");
     describe_counter!(MESSAGES_DROPPED, Unit::Count, "messages dropped, by reason");
     describe_counter!(MESSAGES_ENHANCED, Unit::Count, "messages and wills that an enhancement rule matched");
     describe_counter!(LOOKUPS, Unit::Count, "client lookups for pattern routes, by result: ok or failed");
     describe_gauge!(WATCHED_CLIENTS, Unit::Count, "clients whose location this node caches for pattern routes");
     rollcall_export::describe_metrics();
+
     crate::order_timeouts::describe_metric();
     describe_counter!(AUTO_SUBSCRIPTIONS, Unit::Count, "subscriptions from auto-subscription rules, by result");
     describe_counter!(
@@ -53,27 +55,32 @@ pub fn describe_metrics() {
         Unit::Count,
         "publishes whose acknowledgement waited for a slow consumer of this node"
     );
+
     describe_counter!(
         SESSIONS_STUCK,
         Unit::Count,
         "times that backpressure was lifted because a slow consumer made no progress"
     );
+
     describe_counter!(QUOTA_LIMITED, Unit::Count, "requests rejected or capped by a limit, by kind of limit");
     describe_gauge!(
         SUBSCRIPTIONS,
         Unit::Count,
         "subscriptions of this node's sessions, and of offline sessions in the inbox groups that it leads"
     );
+
     describe_gauge!(
         "rollcall_shared_lag",
         Unit::Count,
         "messages that members of shared subscriptions have not acknowledged; an inbox counts at its group's leader"
     );
+
     describe_gauge!(
         "rollcall_shared_group_lag",
         Unit::Count,
         "the same as rollcall_shared_lag by group, for the first hundred groups since the start"
     );
+
     describe_gauge!(
         PRESENCE_MISMATCH,
         Unit::Count,
@@ -260,6 +267,7 @@ impl Metrics {
         if reason != DropReason::Filtered {
             self.totals.dropped.fetch_add(1, Ordering::Relaxed);
         }
+
         match reason {
             DropReason::ClientOffline => self.client_offline.increment(1),
             DropReason::QueueFull => self.queue_full.increment(1),

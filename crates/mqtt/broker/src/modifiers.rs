@@ -43,6 +43,7 @@ impl<'a> Modifiers<'a> {
         let Some(Modifier::Subscribe(filters)) = self.rules.modifier_for(&request) else {
             return vec![requested.clone()];
         };
+
         let replacement = |(filter, qos): &(String, QoS)| RequestedSubscription {
             filter: filter.clone(),
             qos: *qos,
@@ -50,6 +51,7 @@ impl<'a> Modifiers<'a> {
             retain_as_published: requested.retain_as_published,
             retain_handling: if shared.is_some() { RetainHandling::Never } else { requested.retain_handling },
         };
+
         filters.iter().map(replacement).collect()
     }
 

@@ -73,6 +73,7 @@ mod tests {
         {
             assert!(is_reserved(reserved), "{reserved}");
         }
+
         for free in ["events", "$eventsx", "$SYSTEM/x", "$shared/x", "a/$SYS/x", "$sys/x", "/$SYS"] {
             assert!(!is_reserved(free), "{free}");
         }

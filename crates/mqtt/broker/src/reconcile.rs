@@ -97,6 +97,7 @@ impl Reconciler {
         let claims = BTreeSet::from_iter(claims);
         let mut lone_claims = Vec::new();
         let mut lone_sockets = Vec::new();
+
         let mut connecting = BTreeSet::new();
         for (client_id, epoch) in &claims {
             let (present, is_connecting) = self.registry.slot_status(client_id);
@@ -106,6 +107,7 @@ impl Reconciler {
                 lone_claims.push((client_id.clone(), *epoch));
             }
         }
+
         for client_id in BTreeSet::from_iter(checked) {
             // The claim of a CONNECT in progress may have ended within a gap in the feed.
             if self.registry.slot_status(&client_id).1 {
@@ -114,10 +116,12 @@ impl Reconciler {
             let socket = self.registry.connection_of(&client_id);
             lone_sockets.extend(socket.filter(|socket| !claims.contains(&(client_id, socket.epoch))));
         }
+
         *self.connecting.lock() = connecting;
         let mismatched = lone_claims.len() + lone_sockets.len();
         #[allow(clippy::cast_precision_loss)] // far below 2^52
         self.metrics.mismatch.set(mismatched as f64);
+
         let (overdue_claims, overdue_sockets) = self.overdue_mismatches(&lone_claims, &lone_sockets, now);
         let released = overdue_claims.len();
         let closed = overdue_sockets.len();
@@ -128,12 +132,15 @@ impl Reconciler {
                 "reconciliation released claims without a socket or closed sockets without a claim"
             );
         }
+
         for (client_id, epoch) in overdue_claims {
             drop(self.store.release(client_id, epoch, DisconnectReason::ConnectionLost));
         }
+
         for connection in overdue_sockets {
             connection.request_close(CloseReason::Takeover);
         }
+
         ReconcileReport { mismatched, released, closed }
     }
 
@@ -148,9 +155,11 @@ impl Reconciler {
         let MismatchTimes { claims, sockets } = &mut *seen;
         let claims_now: BTreeMap<_, _> =
             lone_claims.iter().map(|lone| (lone.clone(), claims.get(lone).copied().unwrap_or(now))).collect();
+
         let key = |connection: &Connection| (connection.client_id.clone(), connection.epoch);
         let sockets_now: BTreeMap<_, _> =
             lone_sockets.iter().map(|lone| (key(lone), sockets.get(&key(lone)).copied().unwrap_or(now))).collect();
+
         let is_over = |since: &BootTime| now.since(*since) >= grace_ms;
         let overdue_claims = claims_now.iter().filter(|(_, since)| is_over(since)).map(|(lone, _)| lone.clone());
         let overdue_claims = overdue_claims.collect();

@@ -21,10 +21,12 @@ impl<T: Clone> Rounds<T> {
         if let Some(result) = self.result_after(outdated) {
             return result;
         }
+
         let _running = self.running.lock().await;
         if let Some(result) = self.result_after(outdated) {
             return result;
         }
+
         let round = self.started.fetch_add(1, Ordering::SeqCst) + 1;
         let result = request.await;
         *self.last_completed.lock() = (round, result.clone());

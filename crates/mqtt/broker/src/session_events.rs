@@ -144,6 +144,7 @@ impl SessionEvents {
         if !has_subscribers && exporting_in.is_none() {
             return;
         }
+
         let id = self.enricher.next_id();
         let client_id = about.clone();
         let message = Arc::new(event_message(topic, json(id.time().unix_ms())));
@@ -153,6 +154,7 @@ impl SessionEvents {
             let record = Record { id, client_id, username: username.into(), address: "".into(), message };
             self.exporter.export_event(&record, incarnation);
         }
+
         if has_subscribers && self.queue.try_send(QueuedEvent { client_id, message }).is_err() {
             self.metrics.record_loss(
                 Loss::of_client(LossReason::EventsFull, about).guaranteed_if(!spread.inboxes.is_empty()),
@@ -173,6 +175,7 @@ impl SessionEvents {
                  limits.client_queue_bytes or limits.inbox_bytes, or change limits.queue_full"
             );
         }
+
         for Overflow { client_id, username, epoch, dropped } in overflows {
             self.queue_event(QueueOverflowed::TOPIC, (client_id, username), |at_ms| {
                 let node = &self.config.node_name;

@@ -55,6 +55,7 @@ impl SessionLimits {
         if !self.users.is_configured() {
             return configured;
         }
+
         let user = self.users.load().of(username);
         let or_unlimited = |max: u64| usize::try_from(max).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
         QueueLimits {

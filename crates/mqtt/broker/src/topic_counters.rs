@@ -20,6 +20,7 @@ fn describe_topic_metrics() {
         Unit::Bytes,
         "payload bytes of the messages that match the filter of a topic metric"
     );
+
     describe_counter!(
         TOPIC_UNDELIVERED,
         Unit::Count,
@@ -93,6 +94,7 @@ impl TopicCounters {
                 filters.insert(index, FilterCounters::new(name, filter));
             }
         }
+
         self.is_active.store(!filters.is_empty(), Ordering::Relaxed);
     }
 
@@ -153,6 +155,7 @@ mod tests {
         };
         let received = || counters.counts().iter().map(|one| (one.received, one.received_bytes)).collect::<Vec<_>>();
         set(&[("all", "#"), ("level", "a/+"), ("tree", "a/#")]);
+
         for topic in ["a", "a/b", "ab", "$SYS/a"] {
             let topic = topic.to_owned();
             let properties = MessageProperties::default();
@@ -165,8 +168,10 @@ mod tests {
             });
         }
         assert_eq!(received(), [(3, 30), (1, 10), (2, 20)]);
+
         set(&[("level", "b/+"), ("tree", "a/#")]);
         assert_eq!(received(), [(0, 0), (2, 20)]);
+
         set(&[]);
         assert!(!counters.is_active.load(Ordering::Relaxed));
     }

@@ -54,9 +54,11 @@ impl TraceLog {
         let step = TraceStep { at_ms: wall_clock().unix_ms(), client_id: client_id.clone(), event };
         let steps = &mut *self.steps.lock();
         steps.open.push((id, step));
+
         if steps.open.len() == BLOCK_STEPS {
             steps.closed.push_back(Arc::new(std::mem::replace(&mut steps.open, Vec::with_capacity(BLOCK_STEPS))));
         }
+
         if steps.closed.len() > self.blocks_max
             && let Some((_, last)) = steps.closed.pop_front().as_deref().and_then(|oldest| oldest.last())
         {
@@ -70,6 +72,7 @@ impl TraceLog {
             let blocks: Vec<_> = steps.closed.iter().cloned().chain([Arc::new(steps.open.clone())]).collect();
             (blocks, steps.complete_since_ms)
         };
+
         let is_wanted =
             |(of, step): &&(MessageId, TraceStep)| *of == id && client_id.is_none_or(|one| *one == step.client_id);
         let mut trace = NodeTrace { steps: Vec::new(), is_complete: complete_since_ms <= id.time().unix_ms() };
@@ -81,6 +84,7 @@ impl TraceLog {
             }
             trace.steps.push(step.clone());
         }
+
         trace
     }
 }
@@ -109,9 +113,11 @@ mod tests {
         let client_id = ClientId::new("a").unwrap();
         log.record(Some(id), &client_id, TraceEvent::Sent);
         log.record(None, &client_id, TraceEvent::Sent);
+
         let trace = log.find_local(id, None);
         assert!(trace.is_complete && trace.steps.len() == 1, "{trace:?}");
         assert_eq!(log.find_local(id, Some(&ClientId::new("b").unwrap())).steps, []);
+
         (0..2 * BLOCK_STEPS).for_each(|_| log.record(Some(MessageId::new(1, 0, 2)), &client_id, TraceEvent::Sent));
         assert_eq!(log.find_local(id, None), NodeTrace { steps: Vec::new(), is_complete: false });
     }

@@ -47,11 +47,13 @@ impl ClientAdmin {
                 .map(CurrentSession::from)
                 .ok_or(ControlError::NoSession);
         };
+
         let (in_inbox, mut silent) = match self.inboxes.find_session(client_id).await {
             Ok(Some(away)) if away.epoch >= last && away.expires_in_ms.is_some() => return Ok(away.into()),
             Ok(session) => (session, false),
             Err(_) => (None, true),
         };
+
         let request = PeerRequest::GetSession { client_id: client_id.as_str().to_owned() };
         let local = self.request_one(None, &request).await;
         let is_current = matches!(local, Some(PeerReply::Session { epoch, .. }) if epoch >= last);
@@ -70,6 +72,7 @@ impl ClientAdmin {
                 _ => silent = true,
             }
         }
+
         let later = in_inbox.filter(|session| found.as_ref().is_none_or(|found| found.epoch < session.epoch));
         match later.map(CurrentSession::from).or(found) {
             // A node or group that did not respond may have a newer session.
@@ -98,6 +101,7 @@ impl ClientAdmin {
                 }
             }
         };
+
         let within = Duration::from_millis(self.lease.lease_ms()) + KICK_TIMEOUT_MARGIN;
         let in_part = ControlError::Unavailable { may_have_happened: true };
         tokio::time::timeout(within, gone).await.map_err(|_| in_part)
@@ -108,6 +112,7 @@ impl ClientAdmin {
         if deleted == Some(up_to) {
             return Ok(true);
         }
+
         let request = PeerRequest::EndSession { client_id: client_id.as_str().to_owned(), up_to };
         let mut ended = self.request_change(None, &request).await? || deleted.is_some();
         let mut silent = false;
@@ -117,6 +122,7 @@ impl ClientAdmin {
                 _ => silent = true,
             }
         }
+
         if silent { Err(ControlError::Unavailable { may_have_happened: true }) } else { Ok(ended) }
     }
 }
@@ -128,19 +134,23 @@ impl ClientControl for ClientAdmin {
         let status = self.store.status(client_id.clone()).await?;
         let last = status.epoch;
         let in_inbox = if and_session { self.inboxes.find_session(client_id).await? } else { None };
+
         // A kick that is retried after a leader change finds the claim already ended by its first attempt.
         let mut ended = self.store.kick(client_id.clone()).await? || status.online;
         if ended {
             self.wait_until_disconnected(client_id, last).await?;
         }
+
         if and_session && let Some(up_to) = last.max(in_inbox.map(|session| session.epoch)) {
             ended |= self.end_sessions(client_id, up_to).await?;
         }
+
         if and_session && let Some(last) = last {
             // Free the client id for other users, even if the session was lost with its node.
             let in_part = |_| ControlError::Unavailable { may_have_happened: true };
             ended |= self.store.record_session_expiry(client_id, last, 0).map_err(in_part)?.await.map_err(in_part)?;
         }
+
         if ended { Ok(()) } else { Err(ControlError::NotConnected) }
     }
 
@@ -160,6 +170,7 @@ impl ClientControl for ClientAdmin {
                 }
             }
         };
+
         let state =
             |one: Subscription| SubscriptionState { suspension: reasons.remove(&one.filter), subscription: one };
         Ok(session.subscriptions.into_iter().map(state).collect())
@@ -184,6 +195,7 @@ impl ClientControl for ClientAdmin {
                 }
             }
         }
+
         Err(UNAVAILABLE)
     }
 
@@ -201,11 +213,14 @@ impl ClientControl for ClientAdmin {
                     self.request_change(node, &PeerRequest::Unsubscribe { client_id, epoch: found.epoch, filter }).await
                 }
             };
+
             if changed? {
                 return Ok(());
             }
+
             tokio::time::sleep(RETRY_DELAY).await;
         }
+
         Err(UNAVAILABLE)
     }
 

@@ -28,6 +28,7 @@ impl Diagnostics for ClientAdmin {
             queue_bytes_max: shown(limits.map(|limits| limits.bytes)) as u64,
             ..ClientActivity::default()
         };
+
         let requests = (PeerRequest::ListConnections(client_id.clone()), PeerRequest::ListLosses(client_id.clone()));
         let (connections, losses) = tokio::join!(self.request_all(&requests.0), self.request_all(&requests.1));
         for (_, reply) in losses {
@@ -35,6 +36,7 @@ impl Diagnostics for ClientAdmin {
                 activity.losses.extend(losses);
             }
         }
+
         for (node, reply) in connections {
             match reply {
                 Some(PeerReply::Connections(records)) => {
@@ -43,13 +45,16 @@ impl Diagnostics for ClientAdmin {
                 _ => activity.unresponsive_nodes.extend(node),
             }
         }
+
         activity.connections.sort_by_key(|(_, record)| Reverse((record.end.is_none(), record.connected_at_ms)));
         activity.connections.truncate(LISTED_CONNECTIONS_MAX);
+
         if let Some(&(node, ConnectionRecord { end: None, in_flight, .. })) = activity.connections.first() {
             let request = PeerRequest::GetTraffic(client_id.clone());
             if let Some(PeerReply::Traffic(traffic)) = self.request_one(node, &request).await {
                 activity.traffic = traffic;
             }
+
             let request = PeerRequest::GetUnacknowledgedTime(client_id.clone());
             if in_flight > 0
                 && let Some(PeerReply::UnacknowledgedMs(ms)) = self.request_one(node, &request).await
@@ -57,6 +62,7 @@ impl Diagnostics for ClientAdmin {
                 activity.unacknowledged_ms = ms;
             }
         }
+
         activity
     }
 
@@ -100,12 +106,14 @@ impl Diagnostics for ClientAdmin {
             Some(PeerReply::TopicCounts(counts)) if !counts.is_empty() => sums.metrics = counts,
             _ => return sums,
         }
+
         for (node, reply) in self.request_peers(&PeerRequest::CountTopics).await {
             match reply {
                 Some(PeerReply::TopicCounts(counts)) => sums.add_node(&counts),
                 _ => sums.unresponsive_nodes.push(node),
             }
         }
+
         sums
     }
 
@@ -141,6 +149,7 @@ fn merge_impacts(
             result.is_complete = false;
         }
     }
+
     result.is_complete &= missing_groups.is_empty();
     result
 }

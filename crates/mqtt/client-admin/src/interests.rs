@@ -44,6 +44,7 @@ impl Interests for ClientAdmin {
                 _ => unresponsive_nodes.extend(node),
             }
         }
+
         RoutingReport { pattern_routes: self.local.scale_out.pattern_routes(), counts, unresponsive_nodes }
     }
 
@@ -52,6 +53,7 @@ impl Interests for ClientAdmin {
         let limit = limit.clamp(1, INTERESTS_PER_PAGE_MAX);
         let max = u32::try_from(limit).unwrap_or(u32::MAX);
         let mut gathered = PageBuilder::default();
+
         let mut silent = Vec::new();
         for (node, reply) in
             self.request_all(&PeerRequest::ListInterests { prefix, after, limit: max, with_members }).await
@@ -61,6 +63,7 @@ impl Interests for ClientAdmin {
                 _ => silent.extend(node),
             }
         }
+
         if let Some(log) = self.inboxes.log() {
             let answers =
                 join_all(log.groups().into_iter().map(|group| inbox_group_page(&**log, group, &query, max))).await;
@@ -71,6 +74,7 @@ impl Interests for ClientAdmin {
                 }
             }
         }
+
         Ok(gathered.build(limit, silent))
     }
 }
@@ -89,11 +93,13 @@ async fn inbox_group_page(
     let Ok((_, InboxQueryResponse::Filters(filters))) = ask(&query.after, limit, member_limit).await else {
         return None;
     };
+
     // A short page may have been cut by the byte limit, so query for one more filter.
     let more = match filters.last() {
         Some(last) => ask(&last.filter, 1, 0).await.ok()?.1 != InboxQueryResponse::Filters(Vec::new()),
         None => false,
     };
+
     Some((filters, more))
 }
 
@@ -118,6 +124,7 @@ impl PageBuilder {
         for LocalInterest { filter, subscriptions, members } in interests {
             let subscribers = self.by_filter.entry(filter).or_default();
             subscribers.more_members |= members.len() >= LISTED_MEMBERS_MAX;
+
             let members = members.into_iter().map(|member| InterestedMember {
                 client_id: member.client_id,
                 connected: member.connected,
@@ -134,6 +141,7 @@ impl PageBuilder {
             if offline.is_empty() && members.is_empty() {
                 continue;
             }
+
             let is_shared = split_shared(&filter).is_some();
             let subscribers = self.by_filter.entry(filter).or_default();
             subscribers.more_members |= members.len() >= LISTED_MEMBERS_MAX;
@@ -142,6 +150,7 @@ impl PageBuilder {
                     .into_iter()
                     .for_each(|(node, count)| subscribers.inbox_entry_for_node(node).subscriptions += count);
             }
+
             for Member { client_id, node, connected, lag } in members {
                 let lag = lag as usize;
                 let mut named = subscribers.on_nodes.iter_mut().flat_map(|at| &mut at.members);
@@ -164,6 +173,7 @@ impl PageBuilder {
         if let Some(complete_up_to) = &complete_up_to {
             by_filter.retain(|filter, _| filter <= complete_up_to);
         }
+
         let is_cut = by_filter.len() > limit;
         let interests: Vec<Interest> =
             by_filter.into_iter().take(limit).map(|(filter, of)| of.into_interest(filter)).collect();
@@ -193,8 +203,10 @@ mod tests {
         let mut gathered = PageBuilder::default();
         let members = vec![LocalMember { client_id: client_id.clone(), connected: true, lag: 2 }];
         gathered.add_node_page(None, vec![LocalInterest { filter: filter.clone(), subscriptions: 1, members }], false);
+
         let members = vec![Member { client_id, node: NodeId(1), connected: true, lag: 9 }];
         gathered.add_inbox_page(vec![FilterSubscribers { filter, offline: vec![(NodeId(2), 3)], members }], false);
+
         let at = gathered.build(10, Vec::new()).interests.remove(0).nodes;
         assert_eq!(at.iter().flat_map(|at| &at.members).map(|member| member.lag).collect::<Vec<_>>(), [9]);
         assert_eq!(at.iter().map(|at| at.subscriptions).sum::<u32>(), 1);
@@ -208,6 +220,7 @@ mod tests {
             vec![FilterSubscribers { filter: "a".into(), offline: Vec::new(), members: Vec::new() }],
             true,
         );
+
         let page = gathered.build(10, Vec::new());
         assert_eq!((filters(&page), page.next.as_deref()), (vec![], Some("a")));
     }
@@ -232,6 +245,7 @@ mod tests {
         };
         let last = gathered(2);
         assert_eq!((filters(&last), &last.next, &last.unresponsive_nodes), (vec!["a", "b"], &None, &vec![NodeId(3)]));
+
         let full = gathered(1);
         assert_eq!((filters(&full), full.next.as_deref()), (vec!["a"], Some("a")));
     }

@@ -43,15 +43,18 @@ impl TracePoller {
         let request = PeerRequest::PollPacketTrace { id, filter };
         let mut poller = TracePoller { request, admin, polled_at, responsive, reported };
         let first = poller.poll().await.ok_or(LiveStreamError::TooMany)?;
+
         let later = stream::unfold(Some(poller), |poller| async move {
             let mut poller = poller?;
             sleep(POLL_INTERVAL).await;
+
             let is_on_time = poller.polled_at.elapsed() < POLL_GAP_MAX;
             Some(match poller.poll().await.filter(|_| is_on_time) {
                 Some(events) => (events, Some(poller)),
                 None => (vec![LiveEvent::Ended("the trace was read too slowly".to_owned())], None),
             })
         });
+
         Ok(stream::iter([first]).chain(later).flat_map(stream::iter).boxed())
     }
 
@@ -61,7 +64,9 @@ impl TracePoller {
         let Some(PeerReply::PacketTrace(local)) = self.admin.request_one(None, &self.request).await else {
             return None;
         };
+
         let mut pages = vec![(None, local)];
+
         // This includes a peer that is no longer live and is therefore not asked.
         let mut missing = std::mem::take(&mut self.responsive);
         for (node, reply) in self.admin.request_peers(&self.request).await {
@@ -74,10 +79,12 @@ impl TracePoller {
                 missing.insert(node);
             }
         }
+
         let dropped: u64 = pages.iter().map(|(_, page)| page.dropped).sum();
         let mut packets: Vec<_> =
             pages.into_iter().flat_map(|(node, page)| page.packets.into_iter().map(move |one| (node, one))).collect();
         packets.sort_by_key(|(_, packet)| packet.at_ms);
+
         let mut events: Vec<_> = packets.into_iter().map(LiveEvent::Item).collect();
         events.extend((dropped > 0).then_some(LiveEvent::Dropped(dropped)));
         events.extend(missing.into_iter().filter(|node| self.reported.insert(*node)).map(LiveEvent::Unanswered));

@@ -27,6 +27,7 @@ impl ClientAdmin {
             InboxQueryResponse::FoundSessions(found, resume) => Some((found, resume)),
             _ => None,
         };
+
         self.scan_inboxes(&mut ranking, query, step).await?;
         Ok(ranking.into_page())
     }
@@ -45,6 +46,7 @@ impl ClientAdmin {
                 _ => unresponsive_nodes.extend(node),
             }
         }
+
         let query = move |window, after| Query::SearchSubscriptions(Box::new((search.clone(), window)), after);
         let step = |response| match response {
             InboxQueryResponse::FoundSubscriptions(found, resume) => Some((found, resume)),
@@ -64,6 +66,7 @@ impl ClientAdmin {
                 _ => unresponsive_nodes.extend(node),
             }
         }
+
         let SearchPage { rows, total, next } = ranking.into_page();
         let rows = join_all(rows.into_iter().map(|row| self.with_inbox_counts(row))).await;
         NodeSearchResult { page: SearchPage { rows, total, next }, unresponsive_nodes }
@@ -95,12 +98,15 @@ impl ClientAdmin {
                 let (found, resume) = step(response).ok_or(StatusError::NoQuorum)?;
                 ranking.merge(found);
                 after = resume;
+
                 if after.is_none() {
                     break;
                 }
+
                 tokio::task::yield_now().await;
             }
         }
+
         Ok(())
     }
 }

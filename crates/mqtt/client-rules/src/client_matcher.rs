@@ -16,6 +16,7 @@ impl ClientMatcher {
             check_no_mosquitto_variable(field, pattern)?;
             TextPattern::parse(pattern).map_err(|error| RuleError::new(field, error))
         };
+
         Ok(ClientMatcher {
             client_id: parse("condition.client_id", client_id)?,
             username: parse("condition.username", username)?,

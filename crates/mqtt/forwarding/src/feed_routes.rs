@@ -14,12 +14,14 @@ pub(crate) fn will_readers(routes: &RemoteRoutes, client_id: &ClientId, will: &M
         non_shared_readers(matches)
     };
     let mut readers = readers_at(will.qos);
+
     if will.retain && will.qos > QoS::AtMostOnce {
         // The node of a persistent subscriber waits for the will's commit before it reads the retained store.
         readers.extend(readers_at(QoS::AtMostOnce));
         readers.sort_unstable();
         readers.dedup();
     }
+
     readers
 }
 
@@ -32,6 +34,7 @@ pub(crate) fn event_readers(routes: &RemoteRoutes, kind: EventKind) -> Vec<Desti
     readers.extend(non_shared_readers(matches));
     readers.sort_unstable();
     readers.dedup();
+
     readers
 }
 

@@ -84,6 +84,7 @@ impl Forwarder {
             .filter(|(_, member)| member.alive)
             .map(|(node, member)| (*node, member.last_incarnation))
             .collect();
+
         // Record the incarnations, then open the streams to the peers, then update the peers' routes. A new stream's
         // first items contain the incarnations, and a stream to a peer must exist before that peer's routes are
         // acknowledged.
@@ -92,6 +93,7 @@ impl Forwarder {
         streams.set_peers(&live.into_keys().collect());
         self.routes.remote.write().set_members(me, members);
         let mut own = self.routes.local.lock();
+
         // An announcement since `set_live` may have gone to the previous set of streams.
         own.outdate_acks();
         for node in need_snapshot.into_iter().filter(|node| open.contains(node)) {
@@ -101,6 +103,7 @@ impl Forwarder {
                 let _ = streams.try_send_without_receipt(node, part);
             }
         }
+
         drop(own);
         self.ready_incarnation.send_if_modified(|ready| std::mem::replace(ready, me.max(*ready)) < me);
     }
@@ -340,6 +343,7 @@ impl PeerPublisher for Forwarder {
             self.keep_own_group(found);
             true
         };
+
         let planned = self.routes.plan(topic, QoS::AtLeastOnce, check, narrow, |remote, matches| {
             remote.event_fan_out(matches, topic, about, self.me)
         });
@@ -406,6 +410,7 @@ impl PeerPublisher for Forwarder {
         let Some(items) = peers.first().and_then(|(_, first)| EncodedMessage::encode(&message, first)) else {
             return PendingAcks::none();
         };
+
         let mut sent = Vec::with_capacity(peers.len());
         for (peer, recipients) in &peers {
             let queued = self.streams.try_send(*peer, items.item_for(recipients));
@@ -414,6 +419,7 @@ impl PeerPublisher for Forwarder {
             }
             sent.push(queued.ok());
         }
+
         pending_acks(peers, sent)
     }
 
@@ -458,6 +464,7 @@ impl PeerPublisher for Forwarder {
             for (index, queued) in join_all(sends).await {
                 sent[index] = queued;
             }
+
             self.send_to_new_routes(&message, &items, &local, routes_version, guard, peers, sent).await
         }))
     }
@@ -484,6 +491,7 @@ async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Pendi
     if Mutant::AcknowledgedBeforePeerReceipt.is_on() {
         return PeerAcks::default();
     }
+
     for ((peer, recipients), sent) in peers.into_iter().zip(sent) {
         let receipt = match sent {
             Some(sent) => sent.wait_for_receipt().await,
@@ -501,5 +509,6 @@ async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Pendi
         let tried = || BTreeSet::from([Destination::Peer(peer)]);
         unserved.extend(failed.map(|group| UnservedGroup { group, tried: tried(), client_hash }));
     }
+
     PeerAcks { unserved, rejected, unmatched }
 }

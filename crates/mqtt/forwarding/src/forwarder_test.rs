@@ -93,6 +93,7 @@ impl Node {
         let answers = Arc::new(Answers::default());
         let mesh = Arc::new(Mesh::start(config, answers.clone(), Arc::new(NoHello)).unwrap());
         mesh.identify(NodeId(id), "c1".to_owned());
+
         let forwarder = Arc::new(Forwarder::new(
             NodeId(id),
             mesh.clone(),
@@ -100,6 +101,7 @@ impl Node {
             vec!["cmd/+".to_owned()],
             Arc::new(NoInboxes),
         ));
+
         Node { id: NodeId(id), mesh, answers, forwarder, sessions: Arc::default() }
     }
 
@@ -206,6 +208,7 @@ async fn cluster(count: u64) -> Vec<Node> {
 async fn routes_reach_all_nodes_and_only_matching_messages_are_forwarded() {
     let nodes = cluster(3).await;
     nodes[0].announces("a/+").await;
+
     for other in &nodes[1..] {
         assert_eq!(other.receivers("a/b"), [nodes[0].id]);
         assert_eq!(other.receivers("b"), []);
@@ -213,6 +216,7 @@ async fn routes_reach_all_nodes_and_only_matching_messages_are_forwarded() {
         assert_eq!(other.publishes("b").await, []);
     }
     assert_eq!(nodes[0].came(), vec![("a/b".to_owned(), NodeDelivery::plain()); 2]);
+
     nodes[0].forwarder.route_removed("a/+", false);
     until(|| nodes[1..].iter().all(|other| other.receivers("a/b").is_empty())).await;
 }
@@ -222,10 +226,12 @@ async fn a_peer_that_subscribes_while_a_message_is_queued_receives_it() {
     let nodes = cluster(2).await;
     let decided = nodes[0].forwarder.plan_fan_out("a", QoS::AtLeastOnce, 0, &IgnoreConditions);
     assert_eq!(decided.peers, []);
+
     nodes[1].announces("a").await;
     let charge = nodes[0].forwarder.clone().publish(message("a"), decided.clone()).await;
     assert_eq!(within(charge.acks).await.unserved, []);
     assert_eq!(nodes[1].came(), [("a".to_owned(), NodeDelivery::plain())]);
+
     let all = FanOut { routes_version: None, ..decided };
     assert_eq!(nodes[0].forwarder.clone().publish(message("a"), all).await.nodes, 0, "this is all");
 }
@@ -256,11 +262,14 @@ async fn a_peer_that_subscribes_while_a_message_is_queued_must_pass_the_will_gua
     let flushed = CancellationToken::new();
     let planned = nodes[0].forwarder.plan_fan_out("a", QoS::AtLeastOnce, 0, &IgnoreConditions);
     nodes[1].announces("a").await;
+
     let guard = Arc::new(FlushedLater(flushed.clone()));
     let mut queued = nodes[0].forwarder.clone().publish_guarded(message("a"), planned, Some(guard));
     assert!(futures_util::poll!(&mut queued).is_pending());
+
     within(nodes[0].forwarder.flush(nodes[1].id)).await;
     assert_eq!(nodes[1].came(), []);
+
     flushed.cancel();
     within(within(queued).await.acks).await;
     assert_eq!(nodes[1].came().len(), 1);
@@ -273,8 +282,10 @@ async fn a_peer_with_unknown_routes_receives_all_messages() {
     nodes.iter().for_each(|node| node.knows(&members));
     nodes[1].answer();
     assert_eq!(nodes[0].publishes("x").await, []);
+
     let whole = NodeDelivery::all_subscribers();
     assert_eq!(nodes[1].came(), [("x".to_owned(), whole)], "every group that is not known elsewhere as well");
+
     nodes[0].answer();
     until(|| nodes[0].receivers("x").is_empty()).await;
 }
@@ -284,16 +295,20 @@ async fn a_new_incarnation_of_either_side_receives_the_routes_again() {
     let nodes = cluster(2).await;
     let [a, b] = &nodes[..] else { panic!("two") };
     a.announces("a").await;
+
     for (first, second) in [(2, 1), (2, 2)] {
         let members = [(a.id, first), (b.id, second)];
+
         // Before routes are announced again, it gets everything; it does not confirm anything before it knows of the other.
         a.knows(&members);
         b.knows(&members);
         until(|| b.receivers("b").is_empty()).await;
         assert_eq!(b.receivers("a"), [a.id]);
+
         a.announces("more").await;
         assert_eq!(b.receivers("more"), [a.id]);
     }
+
     b.knows_of(&[(b.id, 2)], &[(a.id, 2)]);
     assert_eq!(b.receivers("a"), [], "it is dead");
 }
@@ -304,14 +319,17 @@ async fn a_group_is_served_by_one_node_and_by_another_one_if_that_has_no_member_
     for node in &nodes {
         node.announces(GROUP).await;
     }
+
     for _ in 0..9 {
         assert_eq!(nodes[0].publishes("s").await, []);
     }
+
     let group = NodeDelivery { groups: vec![GROUP.into()], ..NodeDelivery::none() };
     for other in &nodes[1..] {
         assert_eq!(other.came(), vec![("s".to_owned(), group.clone()); 3]);
         *other.sessions.has_no_members.lock() = true;
     }
+
     let mut tried = BTreeSet::new();
     while tried.len() < 2 {
         for unserved in nodes[0].publishes("s").await {
@@ -320,6 +338,7 @@ async fn a_group_is_served_by_one_node_and_by_another_one_if_that_has_no_member_
         }
     }
     assert_eq!(tried, BTreeSet::from([Destination::Peer(nodes[1].id), Destination::Peer(nodes[2].id)]));
+
     let unserved = UnservedGroup { group: GROUP.into(), tried, client_hash: 0 };
     assert_eq!(nodes[0].forwarder.choose_next_destination(&unserved), Some(Destination::Local));
 }
@@ -329,20 +348,24 @@ async fn shared_messages_assigned_to_a_dead_node_are_returned() {
     let nodes = cluster(2).await;
     nodes[1].announces(GROUP).await;
     nodes[1].mesh.shutdown().await;
+
     let charge = nodes[0]
         .forwarder
         .clone()
         .publish(message("s"), nodes[0].forwarder.plan_fan_out("s", QoS::AtLeastOnce, 0, &IgnoreConditions))
         .await;
     assert_eq!(charge.nodes, 1);
+
     let mut taken = charge.acks;
     assert!(futures_util::poll!(&mut taken).is_pending(), "it may still take it");
+
     nodes[0].knows_of(&[(nodes[0].id, 1)], &[(nodes[1].id, 1)]);
     let tried = BTreeSet::from([Destination::Peer(nodes[1].id)]);
     assert_eq!(
         within(taken).await.unserved,
         [UnservedGroup { group: GROUP.into(), tried: tried.clone(), client_hash: 0 }]
     );
+
     let unserved = UnservedGroup { group: GROUP.into(), tried: BTreeSet::new(), client_hash: 0 };
     assert_eq!(nodes[0].forwarder.choose_next_destination(&unserved), None, "its members are gone");
 }
@@ -353,17 +376,21 @@ async fn a_lost_route_is_repaired_by_the_next_digest_comparison() {
     let nodes = cluster(3).await;
     nodes[1].announces("a").await;
     nodes[1].forwarder.add_route_unannounced("b");
+
     // Whatever would have been on its way has come.
     nodes[1].forwarder.flush(nodes[0].id).await;
     assert_eq!((nodes[0].receivers("a"), nodes[0].receivers("b")), (vec![nodes[1].id], vec![]));
+
     let forwarder = nodes[1].forwarder.clone();
     let stop = CancellationToken::new();
+
     let every = Duration::from_millis(20);
     let ended = stop.clone();
     let mut comparing = JoinSet::new();
     comparing.spawn(async move { forwarder.send_digests_periodically(every, ended).await });
     until(|| [0, 2].iter().all(|other: &usize| nodes[*other].receivers("b") == [nodes[1].id])).await;
     assert_eq!(nodes[0].receivers("x"), [], "all is known again, and no more");
+
     stop.cancel();
     within(comparing.join_next()).await.unwrap().unwrap();
 }
@@ -376,7 +403,9 @@ async fn a_dead_node_with_only_qos_0_routes_delays_no_acknowledgement() {
     nodes[1].forwarder.set_member_count(GROUP, 0, false, 2);
     assert!(within(nodes[1].forwarder.announce().unwrap()).await);
     assert_eq!(nodes[1].forwarder.announced_routes("", "", 9), [(GROUP.to_owned(), 2), ("s".to_owned(), 1)]);
+
     nodes[1].mesh.shutdown().await;
+
     let both = NodeDelivery { groups: vec![GROUP.into()], ..NodeDelivery::plain() };
     assert_eq!(
         nodes[0].forwarder.plan_fan_out("s", QoS::AtMostOnce, 0, &IgnoreConditions).peers,

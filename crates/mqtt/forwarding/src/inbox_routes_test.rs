@@ -21,7 +21,9 @@ fn each_matching_inbox_group_is_listed_once_and_none_at_qos_0() {
     for (group, filter) in [(4, "s"), (4, "#"), (4, "$share/h/+"), (1, SHARED), (2, "other"), (3, "s")] {
         set(&mut remote, group, filter, 1, false);
     }
+
     set(&mut remote, 3, "s", 0, false);
+
     let to = |plain, shared: &str| Recipients { plain, shared: vec![shared.into()], ..Recipients::default() };
     let expected = [(InboxGroup(1), to(false, SHARED)), (InboxGroup(4), to(true, "$share/h/+"))];
     assert_eq!(remote.plan_fan_out("s", QoS::ExactlyOnce, 0).inboxes, expected);
@@ -38,6 +40,7 @@ fn no_node_serves_a_shared_subscription_that_a_group_was_chosen_for() {
         Incarnation(2),
         &[(NodeId(2), MemberLiveness { last_incarnation: Incarnation(1), alive: true })].into(),
     );
+
     let FanOut { local, peers, inboxes, .. } = remote.plan_fan_out("s", QoS::AtLeastOnce, 0);
     assert_eq!(inboxes.len(), 1);
     assert!(!local.includes_group(SHARED) && !peers[0].1.includes_group(SHARED));
@@ -50,8 +53,10 @@ fn redelivery_prefers_connected_members() {
     set(&mut remote, 0, SHARED, 5, true);
     remote.set_local_members(SHARED, 0, false, 1);
     assert!(!remote.member_destinations(SHARED).iter().any(|(_, is_connected)| *is_connected));
+
     set(&mut remote, 1, SHARED, 1, false);
     assert!(remote.member_destinations(SHARED).iter().any(|(_, is_connected)| *is_connected));
+
     let mut unserved = UnservedGroup { group: SHARED.into(), tried: BTreeSet::new(), client_hash: 0 };
     for home in [1, 0].map(|group| Destination::Inboxes(InboxGroup(group))) {
         assert_eq!(remote.choose_next_destination(&unserved), Some(home));
@@ -70,6 +75,7 @@ fn the_group_chooses_its_member_by_the_strategy_and_for_events_by_the_client() {
         assert_eq!(event.inboxes[0].1.choice, MemberChoice::ByHash(hash_of_client("car")));
         remote.plan_fan_out("s", QoS::AtLeastOnce, 7).inboxes[0].1.choice
     };
+
     assert_eq!(choice(Strategy::RoundRobin), MemberChoice::RoundRobin);
     assert_eq!(choice(Strategy::HashOfClient), MemberChoice::ByHash(7));
     assert_ne!(choice(Strategy::Random), choice(Strategy::Random));

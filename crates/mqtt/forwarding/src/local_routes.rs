@@ -89,6 +89,7 @@ impl LocalRoutes {
             self.peers_version_at_start = self.peers_version;
             self.routes.begin_keeping_routes(me);
         }
+
         let before = std::mem::replace(&mut self.live, live.clone());
         live.iter().filter(|(node, now)| begins || before.get(node) != Some(now)).map(|(node, _)| *node).collect()
     }
@@ -157,6 +158,7 @@ impl LocalRoutes {
         if Mutant::SnapshotWithoutPatterns.is_on() {
             snapshot.routes.retain(|route| IdPattern::from_route_key(&route.filter).is_none());
         }
+
         let mut parts = vec![Vec::new()];
         let mut bytes = 0;
         for route in snapshot.routes {
@@ -169,6 +171,7 @@ impl LocalRoutes {
                 }
             }
         }
+
         let last = parts.len() - 1;
         let receiver = self.live.get(&to).map_or(0, |incarnation| incarnation.0);
         let encoded = |(part, routes)| {
@@ -181,6 +184,7 @@ impl LocalRoutes {
                 routes,
             }))
         };
+
         parts.into_iter().enumerate().map(encoded).collect()
     }
 
@@ -262,10 +266,12 @@ mod tests {
         let mut routes = LocalRoutes::default();
         let announced = ["d/1", "d/3"].map(|filter| routes.add_folded(filter, &pattern(), false).is_some());
         assert_eq!(announced, [true, false]);
+
         routes.add("d/1", false);
         routes.add("d/2", false);
         assert_eq!(routes.routes_after("", "", 2), [("d/1".to_owned(), 2), ("d/2".to_owned(), 1)]);
         assert_eq!(routes.routes_after("", "d/2", 2), [("d/3".to_owned(), 1)]);
+
         let withdrawn = ["d/1", "d/3"].map(|filter| routes.remove_folded(filter, &pattern(), false).is_some());
         assert_eq!(withdrawn, [false, true]);
     }

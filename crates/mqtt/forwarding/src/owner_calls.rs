@@ -129,6 +129,7 @@ where
             result => return result,
         }
     }
+
     Err(unknown.unwrap_or(CallError::Full))
 }
 
@@ -154,6 +155,7 @@ pub async fn handle_keep_alive_change(data_plane: &HttpDataPlane, request: &[u8]
         Err(KeepAliveError::Unavailable { may_have_happened: true }) => KeepAliveResponse::Unknown,
         Err(KeepAliveError::LookupFailed(_) | KeepAliveError::Unavailable { .. }) => KeepAliveResponse::NotNow,
     };
+
     payload::encode(&response).map(Bytes::from).map_err(|e| e.to_string())
 }
 
@@ -172,6 +174,7 @@ mod tests {
                     .map(|text| Bytes::from_static(text.as_bytes())),
             )
         };
+
         let outcome = retry_while_unknown(3, ask).await;
         let outcome = outcome.map(|answer| if answer == "yes" { "yes" } else { "another" });
         (outcome, answers.len() - left.borrow().len())

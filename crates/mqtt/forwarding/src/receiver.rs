@@ -72,6 +72,7 @@ impl StreamReceiver {
             id: partial.id,
             ..common
         };
+
         self.deliver(from, &partial.message, waited, age, &recipients)
     }
 }
@@ -138,6 +139,7 @@ mod tests {
             reduce_expiry(&mut properties, Duration::from_millis(waited_ms));
             properties.expiry_s
         };
+
         assert_eq!(left(Some(10), 999), Some(10));
         assert_eq!(left(Some(10), 2_500), Some(8), "7.5 s are left");
         assert_eq!(left(Some(2), 60_000), Some(0), "it expires as it comes");

@@ -75,15 +75,18 @@ impl RemoteRoutes {
         let alive =
             members.iter().map(|(node, member)| (*node, member.alive.then_some(member.last_incarnation))).collect();
         self.routes.set_peers(&alive);
+
         for (node, member) in members {
             if !member.alive {
                 self.routes.fence(*node, member.last_incarnation);
             }
         }
+
         self.members.clone_from(members);
         self.partial_snapshots.retain(|node, _| members.contains_key(node));
         self.received_in_incarnation.retain(|node, _| members.contains_key(node));
         self.me = self.me.max(me);
+
         for (node, received_as) in &self.received_in_incarnation {
             if *received_as < self.me {
                 self.routes.invalidate(*node);
@@ -268,6 +271,7 @@ impl RemoteRoutes {
                 .routes
                 .matching_local_groups(topic, qos)
                 .filter(|local_group| !matches.groups.contains(*local_group));
+
             let except = local_groups.chain(&matches.groups).cloned().collect();
             let delivery = peer_entry(&mut peers, node, NodeDelivery::plain);
             delivery.except = Some(except);
@@ -283,6 +287,7 @@ impl RemoteRoutes {
         let queued = self.routes.matching_routes_unresolved(topic, QoS::AtLeastOnce);
         let of_others = direct.patterns.into_iter().filter(|pattern| pattern.client_id != *client_id);
         let conditional = queued.inbox_conditions.into_keys().map(|(group, _)| group);
+
         // A persistent member gets a QoS 0 will from its node, where a message from its inbox could overtake it.
         let members = queued
             .groups
@@ -293,6 +298,7 @@ impl RemoteRoutes {
             .filter_map(|shared| self.routes.group(shared, QoS::AtMostOnce))
             .flat_map(Group::members)
             .filter_map(|(to, _)| if let Destination::Peer(node) = to { Some(node) } else { None });
+
         WillRecipients {
             nodes: of_others.flat_map(|pattern| pattern.nodes).chain(direct.nodes).chain(members).collect(),
             inboxes: conditional.chain(queued.inboxes).collect(),
@@ -333,12 +339,14 @@ impl RemoteRoutes {
         if received.part == 0 {
             *parts = PartialSnapshot::default();
         }
+
         let fits = received.part == parts.next_part && parts.routes.len() + received.routes.len() <= ROUTES_OF_PEER_MAX;
         if !fits {
             // Drop the incomplete snapshot. A peer whose routes are unknown receives every message.
             self.partial_snapshots.remove(&from);
             return ItemOutcome::Accepted;
         }
+
         let incarnation = Incarnation(received.incarnation);
         if received.last {
             match self.incarnation_status(from, incarnation) {
@@ -350,23 +358,29 @@ impl RemoteRoutes {
                 }
             }
         }
+
         let Some(parts) = self.partial_snapshots.get_mut(&from) else { return ItemOutcome::Accepted };
         parts.next_part += 1;
         parts.routes.extend(received.routes.into_iter().map(decode_route));
+
         if !received.last {
             return ItemOutcome::Accepted;
         }
+
         let routes = self.partial_snapshots.remove(&from).map(|parts| parts.routes).unwrap_or_default();
         let receiver = Incarnation(received.receiver);
+
         // The snapshot was meant for an earlier incarnation of this node. The sender sends a new one when it learns of
         // the current incarnation.
         if receiver < self.me {
             return ItemOutcome::Accepted;
         }
+
         let snapshot = RouteSnapshot { incarnation, sequence: received.sequence, routes };
         if self.routes.install(from, &snapshot) == UpdateOutcome::InSync {
             self.received_in_incarnation.insert(from, receiver);
         }
+
         ItemOutcome::Accepted
     }
 
@@ -389,6 +403,7 @@ impl RemoteRoutes {
             IncarnationStatus::NotYetKnown => return ItemOutcome::Restart,
             IncarnationStatus::Stale => return ItemOutcome::Accepted,
         }
+
         match update(&mut self.routes) {
             UpdateOutcome::InSync | UpdateOutcome::Stale => ItemOutcome::Accepted,
             // A peer whose routes are unknown receives every message, so a missed change does no harm.

@@ -73,9 +73,11 @@ fn a_route_is_confirmed_only_once_it_is_usable() {
     assert_eq!(remote.apply_change(PEER, change(2, 1, "x", 1)), ItemOutcome::Restart, "it is not known to serve");
     assert_eq!(remote.apply_snapshot_part(PEER, all(2, 1, &["x"])), ItemOutcome::Restart);
     assert_eq!(remote.apply_change(NodeId(9), change(1, 1, "x", 1)), ItemOutcome::Restart);
+
     set(&mut remote, 1, 2, true);
     assert_eq!(remote.apply_snapshot_part(PEER, all(2, 1, &["x"])), ItemOutcome::Accepted);
     assert!(wants(&remote, "x") && !wants(&remote, "y"));
+
     set(&mut remote, 1, 2, false);
     assert!(!wants(&remote, "x"));
     assert_eq!(remote.apply_change(PEER, change(2, 1, "y", 1)), ItemOutcome::Accepted, "it is over");
@@ -86,6 +88,7 @@ fn a_route_is_confirmed_only_once_it_is_usable() {
 fn routes_announced_to_an_earlier_incarnation_are_discarded() {
     let mut remote = with(1, 1);
     assert_eq!(remote.apply_snapshot_part(PEER, all(1, 1, &["a"])), ItemOutcome::Accepted);
+
     set(&mut remote, 2, 1, true);
     assert!(wants(&remote, "x"), "changes may have been missed");
     assert_eq!(remote.apply_snapshot_part(PEER, all(1, 1, &["a"])), ItemOutcome::Accepted);
@@ -100,6 +103,7 @@ fn routes_may_come_in_parts() {
     let mut remote = with(1, 1);
     let first = all(1, 1, &["a"]);
     let second = all(1, 1, &["b"]);
+
     let first = RoutesPart { last: false, ..first };
     assert_eq!(remote.apply_snapshot_part(PEER, first.clone()), ItemOutcome::Accepted);
     assert!(wants(&remote, "x"));
@@ -116,6 +120,7 @@ fn choosing(strategy: Strategy, filters: &[(NodeId, &str, u32)]) -> RemoteRoutes
     let mut remote = RemoteRoutes::new(strategy);
     let standing = MemberLiveness { last_incarnation: Incarnation(1), alive: true };
     remote.set_members(Incarnation(1), &[PEER, OTHER].map(|node| (node, standing)).into());
+
     for node in [PEER, OTHER] {
         let routes = filters.iter().filter(|(at, ..)| *at == node);
         let routes = routes
@@ -123,9 +128,11 @@ fn choosing(strategy: Strategy, filters: &[(NodeId, &str, u32)]) -> RemoteRoutes
             .collect();
         assert_eq!(remote.apply_snapshot_part(node, RoutesPart { routes, ..all(1, 1, &[]) }), ItemOutcome::Accepted);
     }
+
     for (_, group, count) in filters.iter().filter(|(at, ..)| *at == ME) {
         remote.set_local_members(group, *count, false, 0);
     }
+
     remote
 }
 
@@ -139,6 +146,7 @@ fn served(remote: &RemoteRoutes, group: &str, topic: &str, messages: usize) -> B
         assert_eq!(by.len(), 1, "{group} is served by {by:?}");
         *served.entry(by[0]).or_default() += 1;
     }
+
     served
 }
 
@@ -147,9 +155,11 @@ fn each_shared_group_picks_one_node_weighted_by_member_count() {
     let remote = with_groups(&[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 2), (OTHER, "$share/g/s", 3)]);
     assert_eq!(served(&remote, "$share/g/s", "s", 60), BTreeMap::from([(ME, 10), (PEER, 20), (OTHER, 30)]));
     assert_eq!(served(&remote, "$share/only/s", "s", 10), BTreeMap::from([(ME, 10)]), "nobody else has members");
+
     let remote = with_groups(&[(PEER, "$share/g/#", 1), (OTHER, "$share/h/s", 1), (OTHER, "s", 1)]);
     assert_eq!(served(&remote, "$share/g/#", "s", 4), BTreeMap::from([(PEER, 4)]));
     assert_eq!(served(&remote, "$share/h/s", "s", 4), BTreeMap::from([(OTHER, 4)]));
+
     let plain: Vec<_> = remote
         .plan_fan_out("s", QoS::AtLeastOnce, 0)
         .peers
@@ -167,9 +177,11 @@ fn a_peer_with_unknown_routes_serves_unassigned_shared_groups() {
         .map(|node| (node, MemberLiveness { last_incarnation: Incarnation(1), alive: true }))
         .into();
     remote.set_members(Incarnation(1), &members);
+
     for group in ["$share/mine/s", "$share/g/s"] {
         assert_eq!(served(&remote, group, "s", 3).len(), 1);
     }
+
     let peers = remote.plan_fan_out("s", QoS::AtLeastOnce, 0).peers;
     let (_, part) = peers.iter().find(|(node, _)| *node == THIRD).unwrap();
     assert!(part.plain && part.includes_group("$share/unknown/s") && part.includes_group("$share/far/x"));
@@ -183,6 +195,7 @@ fn redelivery_picks_untried_nodes() {
         tried: tried.iter().copied().collect(),
         client_hash: 0,
     };
+
     let peer = Destination::Peer(PEER);
     assert_eq!(remote.choose_next_destination(&unserved("$share/g/s", &[peer])), Some(Destination::Local));
     assert_eq!(remote.choose_next_destination(&unserved("$share/g/s", &[peer, Destination::Local])), None);
@@ -192,19 +205,24 @@ fn redelivery_picks_untried_nodes() {
 #[test]
 fn the_hash_strategy_picks_the_same_node_everywhere_and_forwards_the_hash() {
     let nodes = [ME, PEER, OTHER];
+
     // The same three members, as each of the three nodes sees them.
     let views = nodes.map(|me| {
         let mut remote = RemoteRoutes::new(Strategy::HashOfClient);
         remote.set_local_node(me);
+
         let standing = MemberLiveness { last_incarnation: Incarnation(1), alive: true };
         let others: Vec<NodeId> = nodes.into_iter().filter(|node| *node != me).collect();
         remote.set_members(Incarnation(1), &others.iter().map(|node| (*node, standing)).collect());
+
         for node in others {
             assert_eq!(remote.apply_snapshot_part(node, all(1, 1, &["$share/g/s"])), ItemOutcome::Accepted);
         }
+
         remote.set_local_members("$share/g/s", 1, false, 0);
         (me, remote)
     });
+
     let mut reached = BTreeSet::new();
     for client_hash in 0..30 {
         let chosen = views.each_ref().map(|(me, remote)| {
@@ -215,9 +233,11 @@ fn the_hash_strategy_picks_the_same_node_everywhere_and_forwards_the_hash() {
             };
             all.filter_map(serving).collect::<Vec<_>>()
         });
+
         assert_eq!(chosen[0].len(), 1);
         assert_eq!(chosen[0][0].1, client_hash);
         assert!(chosen[1] == chosen[0] && chosen[2] == chosen[0], "{chosen:?}");
+
         reached.insert(chosen[0][0].0);
     }
     assert_eq!(reached, BTreeSet::from(nodes));
@@ -244,15 +264,18 @@ fn all_nodes_pick_the_same_single_node_for_a_client() {
             let standing = MemberLiveness { last_incarnation: Incarnation(1), alive: true };
             let others: Vec<_> = counts.iter().filter(|(node, _)| node != me).collect();
             remote.set_members(Incarnation(1), &others.iter().map(|(node, _)| (*node, standing)).collect());
+
             for (node, count) in others {
                 let route = Route { filter: group.to_owned(), count: *count, away: false, qos_0_only: 0 };
                 let part = RoutesPart { routes: vec![route], ..all(1, 1, &[]) };
                 assert_eq!(remote.apply_snapshot_part(*node, part), ItemOutcome::Accepted);
             }
+
             remote.set_local_members(group, *own, false, 0);
             (*me, remote)
         })
         .collect();
+
     let mut served: BTreeMap<NodeId, usize> = BTreeMap::new();
     for client in (0..2000).map(|n| ClientId::new(&format!("client-{n}")).unwrap()) {
         let by: Vec<NodeId> = views
@@ -261,6 +284,7 @@ fn all_nodes_pick_the_same_single_node_for_a_client() {
             .map(|(me, _)| *me)
             .collect();
         assert_eq!(by.len(), 1, "{client} is served by {by:?}");
+
         *served.entry(by[0]).or_default() += 1;
     }
     assert!(served.values().sum::<usize>() == 2000 && served[&PEER] > served[&ME].max(served[&OTHER]), "{served:?}");

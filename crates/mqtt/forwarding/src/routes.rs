@@ -75,6 +75,7 @@ impl Routes {
             matches.patterns.iter_mut().all(narrow).then_some(())?;
             matches.include_all_announcers();
         }
+
         if matches.has_conditions() {
             // Parsing a large payload must not block route updates, and with them all other publishers.
             RwLockReadGuard::unlocked(&mut remote, || Rc::make_mut(&mut matches).apply_conditions(check));
@@ -82,6 +83,7 @@ impl Routes {
                 return None;
             }
         }
+
         Some(FanOut { routes_version, ..plan(&remote, &matches) })
     }
 

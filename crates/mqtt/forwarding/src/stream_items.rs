@@ -65,6 +65,7 @@ impl EncodedMessage {
             client_hash: recipients.client_hash,
             id: recipients.id,
         };
+
         let publisher = Bytes::copy_from_slice(self.publisher());
         let tentative = self.tentative;
         let will_incarnation = recipients.will_incarnation.unwrap_or_default().0;
@@ -79,6 +80,7 @@ impl EncodedMessage {
         let fields = fields.iter().filter(|(_, value)| !value.is_empty());
         let flag: &[u8] = if self.tentative { &[TENTATIVE_KEY, 1] } else { &[] };
         let sizes = fields.clone().map(|(_, value)| 1 + prost::length_delimiter_len(value.len()) + value.len());
+
         // Spare capacity would cost `Bytes` another allocation.
         let mut item = Vec::with_capacity(sizes.sum::<usize>() + flag.len());
         for (key, value) in fields {
@@ -87,6 +89,7 @@ impl EncodedMessage {
             let _ = prost::encode_length_delimiter(value.len(), &mut item);
             item.extend_from_slice(value);
         }
+
         item.extend_from_slice(flag);
         Bytes::from(item)
     }
@@ -127,6 +130,7 @@ pub(crate) fn failed_groups(recipients: NodeDelivery, response: Option<&Bytes>) 
     if response.is_empty() {
         return Vec::new();
     }
+
     match NotServed::decode(response.clone()) {
         Ok(failed) => {
             let group = |index: u32| recipients.groups.get(usize::try_from(index).ok()?).cloned();
@@ -164,6 +168,7 @@ mod tests {
         let sent = part(&groups);
         assert_eq!(failed_groups(sent.clone(), Some(&Bytes::new())), []);
         assert_eq!(failed_groups(sent.clone(), None), sent.groups, "it is live no more");
+
         let unserved = [sent.groups[2].clone(), sent.groups[0].clone()];
         let answer = encode_not_served(&sent, &unserved, false);
         assert!(!is_rejection(&answer) && is_rejection(&encode_not_served(&sent, &[], true)));

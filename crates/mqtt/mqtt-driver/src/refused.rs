@@ -60,6 +60,7 @@ pub(crate) fn explain_refusal(refusal: ConnectRefusal, rejection: RejectionReaso
         }
         _ => refusal.text().to_owned(),
     };
+
     Denial::new(RefusedAction::Connect, refusal.name(), None, why)
 }
 
@@ -77,15 +78,18 @@ pub(crate) fn record(
 ) {
     let ConnectFailure { cause, detail, address } = ended;
     count_connect_failure(cause);
+
     // Do not record a closed connection as a rejection: load balancers constantly open and close connections as health
     // checks.
     if matches!(cause, ConnectFailureCause::PeerGone | ConnectFailureCause::Closing) {
         return;
     }
+
     let denial = denial.unwrap_or_else(|| {
         let why = if detail.is_empty() { cause.description().to_owned() } else { detail };
         Denial::new(RefusedAction::Connect, cause.name(), None, why)
     });
+
     let client = DeniedClient {
         address: address.to_string(),
         client_id: client.map(|client| client.client_id.as_str()).filter(|id| !id.is_empty()),

@@ -39,6 +39,7 @@ async fn serve(io: Io) -> Result<(), ()> {
 
 async fn handle_packets(io: &Io) -> Result<(), ()> {
     let codec = Codec::new();
+
     // Payloads then arrive whole.
     codec.set_min_chunk_size(u32::MAX);
     while let Some(decoded) = io.recv(&codec).await.map_err(drop)? {
@@ -51,10 +52,12 @@ async fn handle_packets(io: &Io) -> Result<(), ()> {
             Decoded::Packet(packet, _) => respond(packet, io),
             Decoded::PayloadChunk(..) => return Err(()),
         };
+
         if let Some(packet) = response {
             io.encode(Encoded::Packet(packet), &codec).map_err(drop)?;
         }
     }
+
     Ok(())
 }
 
@@ -65,6 +68,7 @@ fn relay(mut publish: Publish, payload: Bytes, codec: &Codec) {
             exact => exact,
         };
         let Some(Subscriber { io, packet_id }) = subscriber else { return };
+
         *packet_id = packet_id.checked_add(1).unwrap_or(NonZeroU16::MIN);
         publish.packet_id = publish.packet_id.and(Some(*packet_id));
         let _closed = io.encode(Encoded::Publish(publish, Some(payload)), codec);

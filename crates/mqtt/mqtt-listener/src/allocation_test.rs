@@ -82,6 +82,7 @@ fn count(filter: &'static str, qos: u8, per_read: u16, reads: u64) -> u64 {
 async fn relay(filter: &str, qos: u8, per_read: u16, reads: u64) {
     let lease = FakeLease::default();
     lease.is_frozen.store(true, Ordering::SeqCst);
+
     let dependencies = Dependencies {
         store: Arc::new(FakeStore::default()),
         lease: Arc::new(lease),
@@ -89,6 +90,7 @@ async fn relay(filter: &str, qos: u8, per_read: u16, reads: u64) {
         peers: Arc::new(FakePeers { is_alone: true, ..FakePeers::default() }),
         connections: Connections::default(),
     };
+
     let broker = Broker::new(BrokerConfig::default(), dependencies, Extensions::default());
     let context = ListenerContext::new(broker, &ListenerConfig::default());
     let mut publisher = Client::connect(&context, "publisher").await;
@@ -96,6 +98,7 @@ async fn relay(filter: &str, qos: u8, per_read: u16, reads: u64) {
     subscriber.output = subscribe(Version::V311, 1, &[(filter, qos)]);
     subscriber.flush().await;
     subscriber.receive(SUBACK, 1).await;
+
     for _ in 0..reads {
         (1..=per_read).for_each(|id| frames::publish(&mut publisher.output, TOPIC, qos, id, &[0; 64]));
         publisher.flush().await;
@@ -117,6 +120,7 @@ impl Client {
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (served, peer) = listener.accept().await.unwrap();
         stream.set_nodelay(true).and(served.set_nodelay(true)).unwrap();
+
         let accepted = AcceptedSocket {
             connection: Accepted::Tcp(served.into_std().unwrap(), Transport::Tcp),
             peer,
@@ -126,6 +130,7 @@ impl Client {
             dispatch_permit: Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap(),
         };
         ntex::rt::spawn(serve(accepted, context.clone(), std::rc::Rc::default())).detach();
+
         let output = Connect::new(Version::V311, client_id).keep_alive(60).bytes();
         let mut client = Client { stream, input: Frames::default(), output };
         client.flush().await;
@@ -149,6 +154,7 @@ impl Client {
                 }
                 count -= 1;
             }
+
             self.flush().await;
         }
     }

@@ -149,6 +149,7 @@ impl ListenerContext {
         let name_policy = if config.plain_names { NamePolicy::Strict } else { NamePolicy::Any };
         let limits = config.limits.clone();
         let certificates = config.certificates.clone();
+
         let proxy_protocol = Arc::new(config.proxy_protocol.clone());
         let reason_strings = config.reason_strings;
         let trusted_proxies = config.trusted_proxies.clone();

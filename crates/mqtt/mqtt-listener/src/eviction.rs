@@ -19,13 +19,16 @@ pub(crate) async fn wait_for_eviction(socket: &mut OpenSocket, gate: &Gate, brok
         let reads = gate.reads();
         socket.begin_client_wait(broker.lease.now());
         socket.eviction_requested().await;
+
         for _ in 0..YIELDS_BEFORE_EVICTION {
             tokio::task::yield_now().await;
         }
+
         if gate.reads() == reads || !socket.try_defer_eviction() {
             break;
         }
     }
+
     if gate.hello.get() == TlsHello::Admitted {
         socket.end_client_wait();
         tokio::time::sleep(TLS_EVICTION_DELAY).await;

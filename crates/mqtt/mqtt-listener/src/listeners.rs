@@ -98,6 +98,7 @@ impl MqttListeners {
                     .block_on(run_acceptor(config, broker, received));
             })
             .map_err(|error| StartError::Thread(error.to_string()))?;
+
         let mut listeners = MqttListeners { commands, thread: Some(thread), addresses: Addresses::default() };
         listeners.addresses = listeners.open().await?;
         Ok(listeners)
@@ -136,6 +137,7 @@ impl MqttListeners {
         if self.commands.send(Command::Shutdown(done)).await.is_ok() {
             drop(wait.await);
         }
+
         if let Some(thread) = self.thread.take()
             && tokio::task::spawn_blocking(move || thread.join()).await.is_err()
         {
@@ -148,6 +150,7 @@ impl MqttListeners {
 async fn run_acceptor(config: ListenerConfig, broker: Arc<Broker>, mut commands: mpsc::Receiver<Command>) {
     let mut workers = Workers::start(config.workers, ListenerContext::new(broker.clone(), &config));
     workers.ready().await;
+
     let dispatch_permits = Arc::new(Semaphore::new(DISPATCHED_PER_WORKER_MAX * config.workers.max(1)));
     let mut attendant =
         Acceptor { config, broker, dispatch_permits, listeners: [const { None }; TRANSPORTS.len()], quic: None };
@@ -210,6 +213,7 @@ impl Acceptor {
             }
             Err(_) => self.close(),
         }
+
         opened
     }
 
@@ -221,12 +225,14 @@ impl Acceptor {
                 if transport.is_secure() && config.certificates.is_none() {
                     return Err(StartError::NoCertificate);
                 }
+
                 let opened =
                     Listener::open(address, config.backlog).map_err(|source| StartError::Listen { address, source })?;
                 tracing::info!(address = %opened.address, listener = %transport.listener_name(), "listening");
                 *listener = Some(opened);
             }
         }
+
         let [mqtt, mqtts, ws, wss] =
             self.listeners.each_ref().map(|listener| listener.as_ref().map(|listener| listener.address));
         let quic = self.config.quic.map(|address| self.open_quic(address)).transpose()?;
@@ -237,6 +243,7 @@ impl Acceptor {
         let config = &self.config;
         let failed = |source| StartError::Listen { address, source };
         let certificates = config.certificates.as_ref().ok_or(StartError::NoCertificate)?;
+
         let transport_timeouts = config.limits.transport_timeouts;
         let bind =
             || QuicListener::bind(address, certificates, &config.quic_reset_secret, config.backlog, transport_timeouts);
@@ -258,6 +265,7 @@ impl Acceptor {
     async fn accept(&self) -> (Accepted, SocketAddr) {
         let pending_max = self.config.pending_max.min(self.broker.overload.handshakes_max());
         self.broker.sockets.limit_pending(pending_max.saturating_sub(1)).await;
+
         let [mqtt, mqtts, ws, wss] = self.listeners.each_ref().map(Option::as_ref);
         let ((tcp, peer), transport) = tokio::select! {
             accepted = accept_from(mqtt) => (accepted, Transport::Tcp),
@@ -266,6 +274,7 @@ impl Acceptor {
             accepted = accept_from(wss) => (accepted, Transport::SecureWebSocket),
             accepted = self.accept_quic() => return accepted,
         };
+
         (Accepted::Tcp(tcp, transport), peer)
     }
 
@@ -286,6 +295,7 @@ impl Acceptor {
                 Accepted::Tcp(tcp, _) if set_socket_options(tcp).is_err() => ConnectFailureCause::PeerGone,
                 _ => return (connection, address),
             };
+
             drop(connection);
             record_connect_failure(&self.broker, ConnectFailure { cause, detail: String::new(), address });
             tokio::task::coop::consume_budget().await;
@@ -297,6 +307,7 @@ impl Acceptor {
         let mut permits = self.dispatch_permits.clone().acquire_many_owned(QUIC_DISPATCH_WEIGHT).await.ok()?;
         let (connection, peer) = self.accept_or_shed().await;
         let dispatch_permit = if connection.is_quic() { permits } else { permits.split(1)? };
+
         // Subscribe to the close signal before adding the socket to the count of open sockets. Every counted socket
         // then receives the signal, even if no worker has picked it up yet.
         let closing = self.broker.sockets.closing_signal();
@@ -304,6 +315,7 @@ impl Acceptor {
             Accepted::Tcp(..) => self.broker.sockets.open(),
             Accepted::Quic(_) => self.broker.sockets.open_without_file(),
         };
+
         let accepted_at = self.broker.lease.now();
         Some(AcceptedSocket { connection, peer, accepted_at, socket, closing, dispatch_permit })
     }

@@ -79,6 +79,7 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
         }
         Accepted::Quic(incoming) => Box::pin(quic::open(*incoming, peer, &shared, gate.clone())),
     };
+
     let failure_of = |cause| ConnectFailure { cause, detail: String::new(), address: peer };
     let evicted = async {
         if let Some(_permit) = dispatch_permit {
@@ -86,12 +87,14 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
         }
         wait_for_eviction(&mut socket, &gate, &shared.broker).await;
     };
+
     let result = tokio::select! {
         biased;
         () = closing.wait() => Err(failure_of(ConnectFailureCause::Closing)),
         result = timeout.run(layers) => result.unwrap_or_else(|| Err(failure_of(ConnectFailureCause::ConnectTimeout))),
         () = evicted => Err(failure_of(ConnectFailureCause::Evicted)),
     };
+
     socket.end_client_wait();
 
     let MqttStream { io, closed, peer } = match result {

@@ -28,6 +28,7 @@ impl Workers {
             .disable_signals()
             .shutdown_timeout(ntex::time::Millis(SHUTDOWN_TIMEOUT_MS))
             .run(PoolConfig { shared, is_ready });
+
         Workers { server, ready }
     }
 

@@ -14,9 +14,11 @@ pub(crate) fn for_syntax_error(line: &str, message: &str) -> Option<String> {
     if message.contains("carriage return") {
         return Some("save the file with LF or CRLF line endings".to_owned());
     }
+
     if line.contains('\\') && (message.contains("escape") || message.contains("unicode")) {
         return Some(BACKSLASH_ADVICE.to_owned());
     }
+
     let is_unquoted = ["invalid float", "invalid boolean"].iter().any(|start| message.starts_with(start));
     find_stray_character(line)
         .or_else(|| is_unquoted.then(|| "text must be in quotes, and true and false in lower case".to_owned()))
@@ -41,6 +43,7 @@ fn find_stray_character(line: &str) -> Option<String> {
             }
         }
     }
+
     match open_quote? {
         _ if line.contains(CURLY_QUOTES) => Some(CURLY_QUOTE_ADVICE.to_owned()),
         '"' if line.contains("\\\"") => Some(BACKSLASH_ADVICE.to_owned()),
@@ -56,6 +59,7 @@ fn invisible_name(character: char) -> Option<String> {
         _ if character.is_whitespace() && !character.is_ascii() => "a non-ASCII space",
         _ => return None,
     };
+
     Some(format!("{name} (U+{:04X})", u32::from(character)))
 }
 
@@ -81,6 +85,7 @@ pub(crate) fn check_path(place: &str, path: &str) -> Result<(), String> {
     } else {
         return Ok(());
     };
+
     // Such a name is legal, and a node may already keep its data there.
     if Path::new(path).exists() { Ok(()) } else { Err(format!("{place} {problem}")) }
 }

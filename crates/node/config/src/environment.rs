@@ -59,6 +59,7 @@ pub(crate) fn apply(
     let mut special = EnvOnlySettings::default();
     let mut variables: Vec<(String, String)> =
         environment.into_iter().filter(|(name, _)| name.starts_with(PREFIX)).collect();
+
     // A whole list sorts before its entries because its name is shorter. Indexes sort numerically, so 10 follows 2.
     variables.sort_by(|a, b| sort_key(&a.0).cmp(&sort_key(&b.0)));
     for (name, value) in variables {
@@ -83,6 +84,7 @@ pub(crate) fn apply(
             }
         }
     }
+
     special
 }
 
@@ -151,6 +153,7 @@ fn apply_variable(merged: &mut MergedConfig, variable: &str, text: &str) -> Resu
             None => Ok(()),
         };
     }
+
     let steps: Vec<PathSegment> = rest
         .split("__")
         .map(|part| match part.parse() {
@@ -158,6 +161,7 @@ fn apply_variable(merged: &mut MergedConfig, variable: &str, text: &str) -> Resu
             Err(_) => PathSegment::Name(part.to_lowercase()),
         })
         .collect();
+
     let mut pattern = String::new();
     let mut place = String::new();
     for step in &steps {
@@ -173,12 +177,14 @@ fn apply_variable(merged: &mut MergedConfig, variable: &str, text: &str) -> Resu
             }
         }
     }
+
     let Some(key) = keys::find(&pattern) else {
         let hint = keys::nearest_path(&pattern)
             .map(|known| format!("; did you mean {}?", variable_name(known)))
             .unwrap_or_default();
         return Err(format!("unknown key in environment variable {variable}{hint}"));
     };
+
     let value = parse_value(key, variable, text)?;
     if let Value::Array(entries) = &value
         && key.kind == ValueKind::Tables
@@ -188,6 +194,7 @@ fn apply_variable(merged: &mut MergedConfig, variable: &str, text: &str) -> Resu
     } else {
         keys::check(key, variable, &value)?;
     }
+
     insert(&mut merged.table, variable, &steps, value)?;
     merged.origins.insert(place, Origin::Environment(variable.to_owned()));
     Ok(())
@@ -207,6 +214,7 @@ fn parse_value(key: &Key, variable: &str, text: &str) -> Result<Value, String> {
             .and_then(|mut table| table.remove("value"))
             .ok_or_else(|| format!("{variable} must be a TOML array"))
     };
+
     match key.kind {
         ValueKind::Text
         | ValueKind::Secret
@@ -259,6 +267,7 @@ fn check_entries(key: &Key, variable: &str, entries: &[Value]) -> Result<(), Str
             }
         }
     }
+
     Ok(())
 }
 
@@ -275,9 +284,11 @@ fn insert(table: &mut Table, variable: &str, steps: &[PathSegment], value: Value
             if *index > list.len() || *index >= LIST_ENTRIES_MAX {
                 return Err(format!("{variable} skips a list index: the next index is {}", list.len()));
             }
+
             if *index == list.len() {
                 list.push(Value::Table(Table::new()));
             }
+
             insert(list[*index].as_table_mut().ok_or_else(mismatch)?, variable, rest, value)
         }
         [PathSegment::Name(name), rest @ ..] => {

@@ -30,6 +30,7 @@ pub(crate) fn read(path: &Path) -> Result<MergedConfig, ConfigError> {
     if read as u64 > FILE_BYTES_MAX {
         return Err(unreadable(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
     }
+
     let text = rollcall_text_files::decode_text(&bytes).map_err(|error| unreadable(error.to_string()))?;
     let table = text.parse::<Table>().map_err(|error| {
         let start = error.span().map_or(0, |span| span.start);
@@ -39,6 +40,7 @@ pub(crate) fn read(path: &Path) -> Result<MergedConfig, ConfigError> {
             .map_or_else(|| message.to_owned(), |advice| format!("{message}; {advice}"));
         ConfigError::Syntax { path: path.to_owned(), line, reason }
     })?;
+
     let mut walk = KeyChecker { origin: Origin::File(path.to_owned()), origins: BTreeMap::new(), problems: Vec::new() };
     walk.check_table("", "", &table);
     Ok(MergedConfig { table, origins: walk.origins, problems: walk.problems })

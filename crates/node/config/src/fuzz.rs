@@ -18,12 +18,14 @@ fn examples() -> Vec<Vec<u8>> {
     let cluster =
         format!("[cluster]\nname = \"lab\"\nseeds = [\"127.0.0.1:7401\"]\nsecret = \"{SECRET}\"\nlease_ms = 5000\n");
     let users = format!("[[auth.bootstrap_users]]\nusername = \"u\"\npassword = \"{SECRET}\"\nrole = \"client\"\n");
+
     // Whatever is secret, or may be.
     let keys = format!("{{\"keys\":[{{\"kty\":\"oct\",\"k\":\"{SECRET}\"}}]}}");
     let asked = format!(
         "[auth.jwt]\nsecret = \"{SECRET}\"\n[auth.jwks]\ninline = '{keys}'\n\
          [auth.http]\nheaders = [\"Authorization=Bearer {SECRET}\"]\nbody = [\"id=${{ClientId}}\", \"key={SECRET}\"]\n"
     );
+
     vec![
         asked.into_bytes(),
         format!("\0ROLLCALL_ADMIN_PASSWORD={SECRET}").into_bytes(),
@@ -43,6 +45,7 @@ fn examples() -> Vec<Vec<u8>> {
 fn check(input: &[u8], file: &Path, shown: Shown) -> Result<u64, String> {
     let (text, variable) = input.iter().position(|byte| *byte == 0).map_or((input, &[][..]), |at| input.split_at(at));
     std::fs::write(file, text).map_err(|error| error.to_string())?;
+
     let variable = String::from_utf8_lossy(variable.strip_prefix(&[0]).unwrap_or_default());
     let variable = variable.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
     match Config::load(Some(file), variable) {
@@ -57,10 +60,12 @@ fn check(input: &[u8], file: &Path, shown: Shown) -> Result<u64, String> {
             if sentences.is_empty() || sentences.iter().any(String::is_empty) {
                 return Err(format!("refused without a sentence: {error:?}"));
             }
+
             let kind = match error {
                 ConfigError::Invalid { .. } => sentences.first().map(|sentence| sentence.chars().take(24).collect()),
                 _ => None::<String>,
             };
+
             Ok(shape((kind, sentences.len().min(4))))
         }
     }

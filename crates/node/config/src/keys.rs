@@ -273,10 +273,12 @@ pub(crate) fn nearest_path(unknown: &str) -> Option<&'static str> {
     if let Some(elsewhere) = paths().find(|path| name_of(path) == name) {
         return Some(elsewhere);
     }
+
     let beside = || paths().filter(|path| path.rsplit_once('.').is_some_and(|(parent, _)| parent == section));
     if let Some(similar) = nearest(name, beside().map(name_of)) {
         return beside().find(|path| name_of(path) == similar);
     }
+
     let sections = paths().filter_map(|path| Some(path.split_once('.')?.0));
     section.is_empty().then(|| nearest(unknown, sections)).flatten().or_else(|| nearest(unknown, paths()))
 }
@@ -334,5 +336,6 @@ fn wrong_type_message(key: &Key, place: &str) -> String {
         ValueKind::TextList => "a list of quoted strings",
         ValueKind::Tables => "a list of tables, each under a heading in double brackets",
     };
+
     format!("{place} must be {expected}")
 }

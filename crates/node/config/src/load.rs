@@ -34,15 +34,18 @@ impl Config {
             Some(path) => file::read(path)?,
             None => file::MergedConfig::default(),
         };
+
         let variables: Vec<(String, String)> = environment.into_iter().collect();
         let special = environment::apply(&mut merged, variables.iter().cloned());
         if !merged.problems.is_empty() {
             return Err(ConfigError::Invalid { problems: merged.problems });
         }
+
         let mut config: Config = merged
             .table
             .try_into()
             .map_err(|error: toml::de::Error| ConfigError::Invalid { problems: vec![error.message().to_owned()] })?;
+
         config.auth.admin_password = special.admin_password;
         config.listeners.admin_firewalled = special.admin_firewalled;
         config.cluster.simulate_upgrade = special.simulate_upgrade;

@@ -15,6 +15,7 @@ pub(crate) fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a 
             best = Some((distance, candidate));
         }
     }
+
     let (distance, candidate) = best?;
     (distance <= candidate.chars().count().max(given.chars().count()).div_ceil(2)).then_some(candidate)
 }

@@ -130,6 +130,7 @@ mod tests {
         ] {
             assert_eq!(format!("{:?}", SecretPair::new(pair)), format!("{shown:?}"));
         }
+
         for (url, shown) in [
             ("", ""),
             ("https://id.example/auth/${ClientId}", "https://id.example/auth/${ClientId}"),

@@ -10,30 +10,37 @@ pub(crate) fn read_files(config: &mut Config, admin_password_file: Option<&Path>
     let cluster = &mut config.cluster;
     fill_from_file(&mut cluster.secret, cluster.secret_file.as_deref(), "cluster.secret", "cluster.secret_file")?;
     fill_accepted_secrets(cluster)?;
+
     for (index, user) in config.auth.bootstrap_users.iter_mut().enumerate() {
         let place = format!("auth.bootstrap_users[{index}].password");
         fill_from_file(&mut user.password, user.password_file.as_deref(), &place, &format!("{place}_file"))?;
     }
+
     let token = &mut config.auth.backup_token;
     let file = config.auth.backup_token_file.as_deref();
     fill_from_file(token, file, "auth.backup_token", "auth.backup_token_file")?;
+
     let jwt = &mut config.auth.jwt;
     fill_from_file(&mut jwt.secret, jwt.secret_file.as_deref(), "auth.jwt.secret", "auth.jwt.secret_file")?;
+
     let postgres = &mut config.auth.postgres;
     let key = "auth.postgres.password";
     fill_from_file(&mut postgres.password, postgres.password_file.as_deref(), key, &format!("{key}_file"))?;
+
     let admin = &mut config.auth.admin_password;
     fill_from_file(admin, admin_password_file, "ROLLCALL_ADMIN_PASSWORD", "ROLLCALL_ADMIN_PASSWORD_FILE")
 }
 
 fn fill_accepted_secrets(cluster: &mut ClusterConfig) -> Result<(), ConfigError> {
     const FILE_KEY: &str = "cluster.accepted_secrets_file";
+
     let Some(path) = &cluster.accepted_secrets_file else { return Ok(()) };
     if !cluster.accepted_secrets.is_empty() {
         return Err(ConfigError::Invalid {
             problems: vec![format!("cluster.accepted_secrets and {FILE_KEY} are both set; set one of them")],
         });
     }
+
     // The file is not split into lines, because a secret may have several, as long Base64 output does.
     cluster.accepted_secrets = vec![read_secret(FILE_KEY, path)?];
     Ok(())
@@ -51,6 +58,7 @@ fn fill_from_file(
             problems: vec![format!("{key} and {file_key} are both set; set one of them")],
         });
     }
+
     *secret = Some(read_secret(file_key, path)?);
     Ok(())
 }
@@ -69,6 +77,7 @@ pub(crate) fn warnings(Config { cluster, auth, .. }: &Config) -> impl Iterator<I
         ("auth.postgres.password", &auth.postgres.password),
         ("ROLLCALL_ADMIN_PASSWORD", &auth.admin_password),
     ];
+
     let users = auth.bootstrap_users.iter().map(|user| ("a password in auth.bootstrap_users", &user.password));
     let all = named.into_iter().chain(users);
     all.filter_map(|(key, secret)| Some(format!("{key} {}", secret_warning(secret.as_ref()?.reveal())?)))

@@ -34,6 +34,7 @@ impl LoadedConfig {
                 (_, value) => entries.push(self.entry(key.path.to_owned(), value)),
             }
         }
+
         entries
     }
 
@@ -55,6 +56,7 @@ impl LoadedConfig {
             let (list, _) = path.split_once('[')?;
             self.origins.get(list)
         };
+
         let origin =
             self.origins.get(&path).or_else(read_from_file).or_else(within).cloned().unwrap_or(Origin::Default);
         ConfigEntry { path, value: value.map(Value::to_string), origin }

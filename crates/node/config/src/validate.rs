@@ -51,22 +51,27 @@ impl Config {
         findings.check_cluster(&self.cluster);
         findings.check_mesh(self);
         findings.check_secrets(self);
+
         findings.check_backup_token(self);
         findings.check_listeners(self);
         findings.check_proxies(&self.listeners, &self.auth);
         findings.check_exposure(self);
         findings.check_anonymous_access(self);
+
         findings.check_limits(&self.limits, self.cluster.expect_nodes);
         findings.check_users(&self.auth.bootstrap_users);
         findings.check_policies(&self.auth.bootstrap_policies);
         findings.check_telemetry(self);
         findings.check_authenticators(&self.auth, &self.listeners);
+
         if self.auth.authenticators.is_empty() && !self.auth.anonymous {
             findings.add_error("auth.authenticators is empty, so no client can authenticate; set it to [\"users\"]");
         }
+
         if self.auth.admin_password.as_ref().is_some_and(|password| password.reveal().is_empty()) {
             findings.add_error("ROLLCALL_ADMIN_PASSWORD is empty; set a password or unset the variable");
         }
+
         if findings.errors.is_empty() {
             Ok(findings.warnings)
         } else {
@@ -93,14 +98,17 @@ impl Validator {
     fn check_node(&mut self, config: &Config) {
         let node = &config.node;
         self.check_name("node.name", &node.name);
+
         if node.data_dir.as_os_str().is_empty() {
             self.add_error("node.data_dir is empty; set it to the directory for this node's data");
         }
+
         for (key, seconds) in [("drain_timeout_s", node.drain_timeout_s), ("stop_timeout_s", node.stop_timeout_s)] {
             if !(1..=DRAIN_TIMEOUT_S_MAX).contains(&seconds) {
                 self.add_error(format!("node.{key} must be from 1 to {DRAIN_TIMEOUT_S_MAX}, not {seconds}"));
             }
         }
+
         if !is_host(&node.advertise_host) {
             self.add_error(format!(
                 "node.advertise_host must be a host name or an IP address without a port, not {:?}",
@@ -114,6 +122,7 @@ impl Validator {
             let count = summaries.len();
             self.add_error(format!("cluster.route_summaries has {count} filters; the limit is {ROUTE_SUMMARIES_MAX}"));
         }
+
         for summary in summaries {
             let problem = match rollcall_types::check_topic_filter(summary) {
                 Err(error) => error.to_string(),
@@ -133,6 +142,7 @@ impl Validator {
         self.check_range("cluster.lease_ms", cluster.lease_ms, LEASE_MS_RANGE);
         self.check_range("cluster.pause_ms", cluster.pause_ms, (0, LEASE_MS_RANGE.1));
         self.check_range("cluster.feed_entries_max", cluster.feed_entries_max, FEED_ENTRIES_RANGE);
+
         if cluster.status_deadline_ms < STATUS_DEADLINE_MS_MIN || cluster.status_deadline_ms >= cluster.lease_ms {
             self.add_error(format!(
                 "cluster.status_deadline_ms must be at least {STATUS_DEADLINE_MS_MIN} and less than \
@@ -140,12 +150,14 @@ impl Validator {
                 cluster.lease_ms, cluster.status_deadline_ms
             ));
         }
+
         if cluster.offline_record_keep_s.saturating_mul(1_000) < cluster.lease_ms {
             self.add_error(format!(
                 "cluster.offline_record_keep_s ({}) must not be shorter than cluster.lease_ms ({})",
                 cluster.offline_record_keep_s, cluster.lease_ms
             ));
         }
+
         let seeds = u32::try_from(cluster.seeds.len()).unwrap_or(u32::MAX);
         if cluster.expect_nodes == 0 {
             self.add_error("cluster.expect_nodes must be at least 1");
@@ -162,6 +174,7 @@ impl Validator {
                 cluster.expect_nodes
             ));
         }
+
         if cluster.expect_nodes > 1 && cluster.replicas > cluster.expect_nodes {
             self.add_warning(format!(
                 "cluster.replicas is {} but only {} nodes bootstrap the cluster; each partition has {} \
@@ -169,6 +182,7 @@ impl Validator {
                 cluster.replicas, cluster.expect_nodes, cluster.expect_nodes
             ));
         }
+
         if cluster.replicas.is_multiple_of(2) {
             self.add_warning(format!(
                 "cluster.replicas is {}; an even number tolerates no more failures than {}",
@@ -176,6 +190,7 @@ impl Validator {
                 cluster.replicas.saturating_sub(1)
             ));
         }
+
         let mut seen = BTreeSet::new();
         for seed in &cluster.seeds {
             if split_host_port(seed).is_none() {
@@ -215,20 +230,24 @@ impl Validator {
         if cluster.secret.as_ref().is_some_and(|secret| secret.reveal().is_empty()) {
             self.add_error("cluster.secret is empty; set it to a long random string that is the same on all nodes");
         }
+
         if cluster.accepted_secrets.iter().any(|secret| secret.reveal().is_empty()) {
             self.add_error("cluster.accepted_secrets contains an empty secret; remove it");
         }
+
         if cluster.accepted_secrets.len() > ACCEPTED_SECRETS_MAX {
             self.add_error(format!(
                 "cluster.accepted_secrets has {} entries; keep at most {ACCEPTED_SECRETS_MAX}",
                 cluster.accepted_secrets.len()
             ));
         }
+
         if cluster.secret.is_none() && !cluster.accepted_secrets.is_empty() {
             self.add_error(
                 "cluster.accepted_secrets is set without cluster.secret; set the secret that this node uses",
             );
         }
+
         if let Some(tls) = &cluster.tls {
             for (key, file) in [("ca_file", &tls.ca_file), ("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {
                 if file.as_os_str().is_empty() {
@@ -236,6 +255,7 @@ impl Validator {
                 }
             }
         }
+
         let outside = if config.listeners.mesh.ip().is_loopback() {
             let seed = cluster.seeds.iter().find(|seed| !is_loopback(seed));
             seed.map(|seed| format!("cluster.seeds lists {seed}"))
@@ -243,12 +263,14 @@ impl Validator {
             Some(format!("listeners.mesh is {}", config.listeners.mesh))
         };
         let Some(outside) = outside else { return };
+
         if cluster.secret.is_none() && cluster.tls.is_none() {
             self.add_error(format!(
                 "{outside}, which is not loopback: set cluster.secret (the same on all nodes) or [cluster.tls], so that \
                  only your own nodes can join"
             ));
         }
+
         let host = &config.node.advertise_host;
         if cluster.seeds.iter().any(|seed| !is_loopback(seed)) && is_loopback_host(host) {
             self.add_error(format!(
@@ -264,6 +286,7 @@ impl Validator {
                 "auth.anonymous_unknown_users has no effect without auth.anonymous; set both to true, or neither",
             );
         }
+
         match (config.auth.anonymous, config.auth.anonymous_outside_loopback) {
             (true, true) => self.add_warning(format!(
                 "auth.anonymous_outside_loopback is set, so anyone who can reach an MQTT listener may do what the \
@@ -283,6 +306,7 @@ impl Validator {
         if let Err(error) = limits.validate_for(nodes.max(1)) {
             self.add_error(format!("limits: {error}"));
         }
+
         for (key, number, least) in [
             ("limits.packet_bytes_max", limits.packet_bytes_max, PACKET_BYTES_MIN),
             ("limits.client_id_bytes_max", limits.client_id_bytes_max, CLIENT_ID_BYTES_MIN),
@@ -291,6 +315,7 @@ impl Validator {
                 self.check_min(key, number, least);
             }
         }
+
         self.check_min("limits.connect_timeout_ms", limits.connect_timeout_ms, CONNECT_TIMEOUT_MS_MIN);
     }
 
@@ -308,6 +333,7 @@ impl Validator {
             } else if !seen.insert(name) {
                 self.add_error(format!("{place}.username {name} is a duplicate"));
             }
+
             if user.password.as_ref().is_none_or(|password| password.reveal().is_empty()) {
                 self.add_error(format!("{place} has no password; set password or password_file"));
             }
@@ -319,21 +345,26 @@ impl Validator {
         for (index, policy) in policies.iter().enumerate() {
             let place = format!("auth.bootstrap_policies[{index}]");
             self.check_name(&format!("{place}.name"), &policy.name);
+
             if !seen.insert(policy.name.as_str()) {
                 self.add_error(format!("{place}.name {} is a duplicate", policy.name));
             }
+
             if policy.actions.is_empty() {
                 self.add_error(format!("{place}.actions is empty; set at least one of \"connect\", \"pub\", \"sub\""));
             }
+
             if policy.qos.is_empty() || policy.qos.iter().any(|qos| *qos > 2) {
                 self.add_error(format!("{place}.qos must contain one or more of 0, 1, 2"));
             }
+
             self.check_range(&format!("{place}.retain"), policy.retain, (1, 3));
             if let Some(ip) = policy.ip.as_deref().filter(|ip| !is_ip_or_cidr(ip)) {
                 self.add_error(format!(
                     "{place}.ip must be an IP address or a CIDR block such as 10.0.0.0/8, not {ip:?}"
                 ));
             }
+
             let mut patterns = policy.resources.iter().chain(&policy.client_id).chain(&policy.username);
             if let Some(pattern) = patterns.find(|pattern| rollcall_cluster::has_mosquitto_variable(pattern)) {
                 self.add_warning(format!(
@@ -391,6 +422,7 @@ fn split_host_port(address: &str) -> Option<(&str, u16)> {
         None if host.contains(':') => return None,
         None => host,
     };
+
     let port = port.parse().ok().filter(|port| *port != 0)?;
     is_host(host).then_some((host, port))
 }

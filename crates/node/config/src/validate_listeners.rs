@@ -14,6 +14,7 @@ impl Validator {
     pub(crate) fn check_listeners(&mut self, config: &Config) {
         let listeners = &config.listeners;
         let mut bound: Vec<(&str, SocketAddr)> = listeners.client_facing();
+
         // QUIC uses UDP, so it can share its port number with any other listener.
         bound.retain(|(key, _)| *key != "quic");
         bound.push(("mesh", listeners.mesh));
@@ -25,6 +26,7 @@ impl Validator {
                 ));
             }
         }
+
         let over_tls =
             [("mqtts", listeners.mqtts), ("wss", listeners.wss), ("quic", listeners.quic), ("https", listeners.https)];
         for (key, _) in over_tls.iter().filter(|(_, address)| address.is_some() && listeners.tls.is_empty()) {
@@ -32,9 +34,11 @@ impl Validator {
                 "listeners.{key} needs a certificate; set cert_file and key_file in [[listeners.tls]]"
             ));
         }
+
         if listeners.admin_tls && listeners.tls.is_empty() {
             self.add_error("listeners.admin_tls needs a certificate; set cert_file and key_file in [[listeners.tls]]");
         }
+
         self.check_range("listeners.tls_record_bytes_max", listeners.tls_record_bytes_max, TLS_RECORD_BYTES_RANGE);
         let is_guarded = listeners.admin_tls || listeners.admin_firewalled;
         if let Some(admin) = listeners.admin.filter(|admin| !admin.ip().is_loopback() && !is_guarded) {
@@ -44,6 +48,7 @@ impl Validator {
                  set ROLLCALL_ADMIN_FIREWALLED=true"
             ));
         }
+
         let authorities = |tls: &ListenerTls| {
             (
                 tls.client_ca_file.clone(),
@@ -52,6 +57,7 @@ impl Validator {
                 tls.client_certificate_v1,
             )
         };
+
         if listeners.https.is_some()
             && listeners.tls.windows(2).any(|pair| authorities(&pair[0]) != authorities(&pair[1]))
         {
@@ -61,6 +67,7 @@ impl Validator {
                  in every [[listeners.tls]], or turn listeners.https off",
             );
         }
+
         for (index, tls) in listeners.tls.iter().enumerate() {
             if let Some(first) = listeners.tls.iter().position(|other| other.shares_name_with(tls))
                 && authorities(&listeners.tls[first]) != authorities(tls)
@@ -70,12 +77,14 @@ impl Validator {
                      with listeners.tls[{first}]; give both the same settings"
                 ));
             }
+
             if tls.client_certificate_v1 && tls.client_ca_file.is_none() && !tls.client_ca_registered {
                 self.add_warning(format!(
                     "listeners.tls[{index}].client_certificate_v1 has no effect; set client_ca_file or \
                      client_ca_registered"
                 ));
             }
+
             for (key, file) in [("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {
                 if file.as_os_str().is_empty() {
                     self.add_error(format!("listeners.tls[{index}] is incomplete; set {key}"));
@@ -94,6 +103,7 @@ impl Validator {
                 "{place}, and node.profile = \"conformance\" disables authentication; set it to \"default\""
             ));
         }
+
         if config.auth.anonymous && !config.auth.anonymous_outside_loopback {
             self.add_error(format!(
                 "{place}, and auth.anonymous accepts clients without credentials; set auth.anonymous = false, \

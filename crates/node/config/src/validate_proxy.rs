@@ -19,15 +19,18 @@ impl Validator {
         for error in proxies.iter().filter_map(|proxy| Network::parse(proxy).err()) {
             self.add_error(format!("listeners.trusted_proxies: {error}"));
         }
+
         for name in named.iter().filter(|name| !TCP_LISTENERS.contains(&name.as_str())) {
             self.add_error(format!("listeners.proxy_protocol_listeners lists {name:?}; use mqtt, mqtts, ws or wss"));
         }
+
         if proxies.is_empty() && (listeners.proxy_certificate_name || !named.is_empty()) {
             self.add_error(
                 "listeners.trusted_proxies is empty, so every PROXY protocol header would be rejected; add the \
                  addresses of the load balancers",
             );
         }
+
         if listeners.proxy_certificate_name {
             self.check_certificate_name(listeners, auth);
         } else if listeners.proxy_protocol && !proxies.is_empty() {
@@ -47,17 +50,20 @@ impl Validator {
                  listeners.proxy_protocol_listeners",
             );
         }
+
         if listeners.trusted_proxies.iter().any(|proxy| proxy.trim().ends_with("/0")) {
             self.add_warning(
                 "listeners.trusted_proxies includes every address, so any client that reaches the node can claim any \
                  certificate name; list only the proxies",
             );
         }
+
         if !auth.authenticators.contains(&Authenticator::X509) {
             self.add_warning(
                 "listeners.proxy_certificate_name logs no client in unless auth.authenticators has \"x509\"",
             );
         }
+
         if auth.authenticators.contains(&Authenticator::X509)
             && (auth.x509.username_from != UsernameFrom::CommonName || auth.x509.devices != X509Devices::Any)
         {

@@ -52,9 +52,11 @@ mod tests {
         let counter = CpuCounter::default();
         let begun = Instant::now();
         let from = counter.now();
+
         while begun.elapsed() < Duration::from_millis(50) {
             std::hint::spin_loop();
         }
+
         let now = counter.now();
         assert!(now >= from + counter.ticks_at(45), "{now} after {from}");
         assert!(now < from + counter.ticks_at(u64::try_from(begun.elapsed().as_millis()).unwrap_or(0) * 2));

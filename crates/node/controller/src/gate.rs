@@ -293,14 +293,17 @@ mod tests {
         let gate = NodeLeaseGate::new(terms(20_000), 0);
         let first = Incarnation(1);
         assert!(!gate.may_serve(first), "nothing has begun");
+
         gate.begin(first);
         assert!(!gate.may_serve(first), "no heartbeat was acknowledged yet");
         assert!(gate.renew(first, gate.now(), terms(20_000)));
         assert!(gate.may_serve(first));
         assert!(!gate.may_serve(Incarnation(2)), "another incarnation has no lease");
+
         gate.end(first);
         assert!(!gate.renew(first, gate.now(), terms(20_000)));
         assert!(!gate.may_serve(first));
+
         gate.begin(Incarnation(2));
         assert!(!gate.may_serve(Incarnation(2)));
         assert!(gate.renew(Incarnation(2), gate.now(), terms(20_000)));
@@ -311,13 +314,16 @@ mod tests {
     fn a_lease_is_timed_from_when_the_heartbeat_was_sent() {
         let gate = NodeLeaseGate::new(terms(5_000), 0);
         assert_eq!(gate.lease_ms(), 5_000);
+
         gate.begin(Incarnation(1));
         let now = gate.now();
         assert!(gate.renew(Incarnation(1), now, terms(250)));
+
         while boot_time().since(now.boot) < 250 {
             std::hint::spin_loop();
         }
         assert!(!gate.may_serve(Incarnation(1)));
+
         // Seen to be over: a renewal is refused now, even a fresh one.
         assert!(!gate.renew(Incarnation(1), gate.now(), terms(250)));
     }
@@ -351,13 +357,16 @@ mod tests {
     fn the_cpu_counter_expires_a_lease_even_if_the_clocks_stopped() {
         let gate = NodeLeaseGate::new(terms(5_000), 0);
         gate.begin(Incarnation(1));
+
         let now = gate.now();
         let sent = LeaseInstant { counter: BootTime(now.counter.0.saturating_sub(4_900)), ..now };
         assert!(gate.renew(Incarnation(1), sent, terms(5_000)));
         assert!(gate.may_serve(Incarnation(1)));
+
         while gate.may_serve(Incarnation(1)) {
             std::hint::spin_loop();
         }
+
         assert!(boot_time().since(now.boot) < 4_000, "by the clocks it has time");
         assert!(!gate.renew(Incarnation(1), gate.now(), terms(5_000)), "it never revives");
     }

@@ -73,12 +73,14 @@ impl LeaseManager {
             metrics::Unit::Count,
             "units per second granted to all nodes, reported by the leader"
         );
+
         metrics::describe_gauge!(
             GRANTED_CAPACITY,
             metrics::Unit::Count,
             "connections and subscriptions granted to all nodes, reported by the leader"
         );
         metrics::counter!(VIOLATIONS, "invariant" => "quota_is_never_exceeded").increment(0);
+
         let leases = LeaseTable::default();
         let rate_grants = rate_limits.map(GrantTable::new);
         let capacity_grants = levels.map(GrantTable::new);
@@ -90,6 +92,7 @@ impl LeaseManager {
             capacity_usage: PerCapacity::default(),
             term_started_at: BootTime(0),
         };
+
         LeaseManager {
             replication,
             leader_state: Mutex::new(leading),
@@ -115,6 +118,7 @@ impl LeaseManager {
         if owner.node != from {
             return nothing;
         }
+
         let ask = ReadPointQuery { group: GroupId::CLUSTER, saved_term: Some(request.saved_term) };
         let answers = self.replication.read_points().resolve(from, &[ask], QUORUM_TIMEOUT).await;
         let (term, index) = match answers.first() {
@@ -122,11 +126,13 @@ impl LeaseManager {
             Some(ReadPointResult::Redirect(leader)) => return reply(heartbeat_reply::Answer::LeaderHint(leader.0)),
             _ => return nothing,
         };
+
         let mut watch = self.replication.groups().cluster().replica().watch();
         let reached = tokio::time::timeout(QUORUM_TIMEOUT, watch.wait_for(|p| p.index >= index));
         if !matches!(reached.await, Ok(Ok(_))) {
             return nothing;
         }
+
         let process = ProcessIdentity { number: request.process, place: request.place, starts: request.starts };
         let received = ReceivedHeartbeat {
             owner,
@@ -134,6 +140,7 @@ impl LeaseManager {
             configured_lease_ms: request.lease_ms,
             process: (process.number > 0).then_some(process),
         };
+
         match self.process_heartbeat(term, received, request) {
             HeartbeatOutcome::Reply(reply) => *reply,
             HeartbeatOutcome::Unresponsive(number) => {
@@ -168,26 +175,31 @@ impl LeaseManager {
         let groups = self.replication.groups();
         let applied = groups.cluster().replica().read();
         let mut leading = self.leader_state.lock();
+
         // A heartbeat that was confirmed in an earlier term must not reset the state of the current term.
         if !leading.enter_term(term) {
             return HeartbeatOutcome::Reply(Box::default());
         }
+
         let now = boot_time();
         for said in &request.silent {
             let since = BootTime(now.0.saturating_sub(said.silent_ms.into()));
             let silent = ActiveSilence { incarnation: Incarnation(said.incarnation), number: said.number, since };
             leading.leases.record_silence(NodeId(said.node), silent);
         }
+
         let reception = match leading.leases.heartbeat(received, &applied.state) {
             LeaseDecision::MustEndSilence(_) if Mutant::UnresponsiveNodeAcknowledged.is_on() => {
                 LeaseDecision::Acknowledged(self.configured_terms)
             }
             reception => reception,
         };
+
         let unheard = match LeaseTerms::new(applied.state.granted_lease_ms()) {
             Ok(terms) => leading.leases.unresponsive(now, terms, &applied.state, &groups.liveness().reports()),
             Err(_) => Vec::new(),
         };
+
         let retired = applied.state.fences().filter(|(node, _)| applied.state.members().contains_key(node));
         let base_reply = HeartbeatReply {
             retired_members: retired
@@ -197,8 +209,10 @@ impl LeaseManager {
             unheard: unheard.into_iter().map(|(owner, ms)| silent_node(owner, 0, ms)).collect(),
             ..HeartbeatReply::default()
         };
+
         let read_by_all = applied.state.format_version_in_use();
         drop(applied);
+
         let answered = match reception {
             LeaseDecision::MustEndSilence(number) => return HeartbeatOutcome::Unresponsive(number),
             LeaseDecision::Refused => base_reply,
@@ -223,6 +237,7 @@ impl LeaseManager {
                 }
             }
         };
+
         HeartbeatOutcome::Reply(Box::new(answered))
     }
 
@@ -239,6 +254,7 @@ impl LeaseManager {
             let said = UsageReport { in_use: said.in_use, demand: said.demand, held: 0 };
             grants.heartbeat(node, incarnation, request.sequence, said)
         };
+
         let grant = match request.quota.filter(|_| messages.limit() > 0) {
             Some(said) => {
                 let per_second = granted(messages, said)?;
@@ -246,12 +262,14 @@ impl LeaseManager {
             }
             None => None,
         };
+
         let rates = packets.iter_mut().zip(&request.rates).map(|(grants, said)| match grants.limit() {
             0 => Some(RateGrant::default()),
             limit => {
                 granted(grants, *said).map(|per_second| RateGrant { limit, per_second, parts: quota_parts(grants) })
             }
         });
+
         Some((grant, rates.collect::<Option<_>>()?))
     }
 
@@ -259,6 +277,7 @@ impl LeaseManager {
     /// expired. Also checks that the remaining shares together do not exceed the rate limits.
     fn check_grants(&self, leading: &mut LeaderState, alive: &[(NodeId, Incarnation)], now: BootTime, lease_ms: u32) {
         let longest = LeaseTerms::new(lease_ms).unwrap_or(self.configured_terms);
+
         // A heartbeat that an outage has delayed can still report an earlier leader's share.
         let all_seen_out = now.since(leading.term_started_at) > longest.retire_after_ms()
             && leading.leases.has_had_quorum_for(longest.retire_after_ms(), now);
@@ -268,12 +287,14 @@ impl LeaseManager {
             let at_most = grants.total_max_usage();
             #[allow(clippy::cast_precision_loss)] // far below 2^52
             metrics::gauge!(GRANTED_RATE, "rate" => rate.name()).set(at_most as f64);
+
             if shares_exceed_limit(limit, grants.nodes().values().map(|grant| grant.max_usage)).is_some() {
                 tracing::error!(at_most, rate = rate.name(), "an invariant is violated: quota_is_never_exceeded");
                 metrics::counter!(VIOLATIONS, "invariant" => "quota_is_never_exceeded").increment(1);
                 self.quota_exceeded.store(true, Ordering::Relaxed);
             }
         }
+
         for (level, grants) in CapacityLimit::ALL.into_iter().zip(&mut leading.capacity_grants) {
             grants.retain_alive(alive.iter().copied(), all_seen_out);
             // Unlike rates, the nodes' total counts are not checked against the limits, because the subscriptions of a
@@ -323,6 +344,7 @@ impl LeaseManager {
         let Some(term) = cluster.handle().leading_term() else {
             let applied = cluster.replica().read();
             let mut leading = self.leader_state.lock();
+
             // Check leadership again under the lock, because a heartbeat may have initialized the state for a new Raft
             // term in the meantime. The old term number is retained, so that the old term's state cannot become valid
             // again.
@@ -331,29 +353,36 @@ impl LeaseManager {
                 let now = leading.record_quorum(has_quorum);
                 leading.leases.tick(now, &applied.state);
             }
+
             return;
         };
+
         // A leader does not know all commits of earlier leaders until it has applied an entry of its own term. It also
         // proposes nothing while its disk hangs.
         if cluster.replica().position().term != term || !cluster.handle().is_leader() {
             return;
         }
+
         let mut found = {
             let applied = cluster.replica().read();
             let mut leading = self.leader_state.lock();
             if !leading.enter_term(term) {
                 return;
             }
+
             let now = leading.record_quorum(has_quorum);
             let now = self.mutant_time(now, leading.term_started_at);
             let alive: Vec<_> = applied.state.alive_incarnations().collect();
             self.check_grants(&mut leading, &alive, now, applied.state.longest_lease_ms());
+
             for there in &mut leading.capacity_usage {
                 there.retain(|node, _| alive.iter().any(|(id, _)| id == node));
             }
+
             leading.leases.tick(now, &applied.state)
         };
         found.extend(self.real_time_change());
+
         // Propose concurrently, so that one slow commit does not delay the other changes.
         join_all(found.into_iter().map(|change| self.propose(change, term))).await;
     }
@@ -387,6 +416,7 @@ impl LeaseManager {
             ClusterChange::Liveness(change) => matches!(**change, LivenessChange::Identify { .. }),
             other => matches!(other, ClusterChange::RealTime { .. }),
         };
+
         match self.replication.cluster().propose_in_term(change.clone(), term, RETIRE_TIMEOUT).await {
             Ok(_) if expired.is_some() => {
                 let name = expired.and_then(|node| self.replication.groups().name_of(node)).map(|name| name.0);
@@ -436,9 +466,11 @@ fn grant_capacities(leading: &mut LeaderState, node: NodeId, request: &Heartbeat
                 grants.heartbeat(node, incarnation, request.sequence, said)?
             }
         };
+
         there.insert(node, QuotaPart { node: node.0, granted: at_most, demand: said.held });
         Some(LevelGrant { limit: grants.limit(), at_most, parts: there.values().copied().collect() })
     });
+
     granted.collect()
 }
 
@@ -470,6 +502,7 @@ impl LeaderState {
             tables.for_each(|grants| *grants = GrantTable::new(grants.limit()));
             self.capacity_usage = PerCapacity::default();
         }
+
         term == self.term
     }
 }

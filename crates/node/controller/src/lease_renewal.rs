@@ -108,9 +108,11 @@ async fn run_renewal_loop(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>
             if let Ok(result) = timeout(check_interval, &mut heartbeat).await {
                 break result;
             }
+
             if has_ended() {
                 return LeaseEnd::Expired;
             }
+
             if let Some(leader) = new_leader() {
                 break HeartbeatResult::Redirect(leader);
             }
@@ -179,6 +181,7 @@ async fn send_heartbeat(
         held: said.held,
         asked: said.requested,
     };
+
     let level_uses = quota.report_capacities().map(level);
     let request = HeartbeatRequest {
         node: owner.node.0,
@@ -195,6 +198,7 @@ async fn send_heartbeat(
         starts: process.starts,
         silent: leases.unresponsive_nodes(),
     };
+
     let reply = call_leader(groups, leases, &request, hint, within).await;
     match reply.answer {
         Some(heartbeat_reply::Answer::Acknowledged(true)) => {
@@ -218,6 +222,7 @@ async fn call_leader(
     let Some(leader) = hint.or_else(|| groups.request_target(GroupId::CLUSTER)) else {
         return HeartbeatReply::default();
     };
+
     let reply = if leader == groups.me() {
         leases.handle_heartbeat(groups.me(), request).await
     } else {
@@ -227,16 +232,19 @@ async fn call_leader(
             Err(_) => HeartbeatReply::default(),
         }
     };
+
     if let Ok(terms) = LeaseTerms::new(reply.lease_ms) {
         let unheard = reply.unheard.iter().map(|said| {
             let owner = Owner { node: NodeId(said.node), incarnation: Incarnation(said.incarnation) };
             (owner, said.silent_ms)
         });
+
         groups.liveness().record_retired(
             reply.retired_members.iter().map(|said| (NodeId(said.node), Incarnation(said.incarnation))),
         );
         groups.liveness().record_report(unheard, terms);
     }
+
     reply
 }
 
@@ -259,11 +267,13 @@ pub async fn poll_liveness(groups: &Groups, leases: &LeaseManager, configured: L
             () = tokio::time::sleep(every) => {}
             () = async { groups.liveness().until_suspect_found().await; tokio::time::sleep(LIVENESS_POLL_DELAY).await } => {}
         }
+
         if !groups.liveness().suspects_any()
             && groups.liveness().report_age_ms().is_none_or(|ago| ago < terms.unresponsive_after_ms())
         {
             continue;
         }
+
         // The request has no incarnation, so it renews no lease.
         let saved_term = groups.cluster().handle().saved_term();
         let request = HeartbeatRequest { node: groups.me().0, saved_term, ..HeartbeatRequest::default() };
@@ -281,6 +291,7 @@ fn quota_from_reply(reply: HeartbeatReply) -> QuotaGranted {
         };
         parts.into_iter().map(part).collect::<Vec<_>>()
     };
+
     let mut granted = QuotaGranted::default();
     let messages = reply.grant.map(|grant| (Some(grant.per_second), grant.parts)).unwrap_or_default();
     let packets = reply.rates.into_iter().map(|rate| ((rate.limit > 0).then_some(rate.per_second), rate.parts));
@@ -290,10 +301,12 @@ fn quota_from_reply(reply: HeartbeatReply) -> QuotaGranted {
         *rate = per_second;
         *parts = shown(received);
     }
+
     let levels = granted.capacities.iter_mut().zip(&mut granted.capacity_shares);
     for ((level, parts), received) in levels.zip(reply.level_grants) {
         *level = (received.limit > 0).then_some(received.at_most);
         *parts = shown(received.parts);
     }
+
     granted
 }

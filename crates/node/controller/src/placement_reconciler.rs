@@ -57,6 +57,7 @@ impl PlacementReconciler {
                 () = stop.cancelled() => return,
                 () = step() => {}
             }
+
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -71,6 +72,7 @@ impl PlacementReconciler {
         for hosted in groups.hosted_partitions().values() {
             self.reconcile_placed_group(hosted.handle()).await;
         }
+
         if groups.cluster().handle().is_leader() {
             self.reconcile_cluster_group().await;
             self.propose_next_change().await;
@@ -93,24 +95,29 @@ impl PlacementReconciler {
             (replicas, applied.state.awaits_confirmation(handle.id()), preferred)
         };
         let Some(preferred) = preferred else { return };
+
         let target: BTreeSet<NodeId> = replicas.into_iter().collect();
         if !self.reconcile_voters(handle, &target, false).await {
             return;
         }
+
         let extra: BTreeSet<NodeId> = handle.members().difference(&target).copied().collect();
         if !extra.is_empty() {
             return await_change(handle, "remove learners", handle.remove_learners(&extra)).await;
         }
+
         if unconfirmed && handle.configuration_is_committed() && self.confirm_leadership(handle).await {
             let replicas = target.into_iter().collect();
             let change = match handle.id().as_inbox_group() {
                 Some(group) => ClusterChange::ConfirmInboxes { group, replicas },
                 None => ClusterChange::ConfirmPlacement { partition, replicas },
             };
+
             if let Err(error) = self.replication.cluster().propose_change(&change, CHANGE_TIMEOUT).await {
                 tracing::info!(group = %handle.id(), %error, "the group has reached its target placement, but the confirmation is not committed yet");
             }
         }
+
         if self.may_return_leadership(handle, preferred) {
             self.try_transfer_leadership(handle, preferred).await;
         }
@@ -162,14 +169,17 @@ impl PlacementReconciler {
         {
             return true;
         }
+
         let members = handle.members();
         for node in target.difference(&members) {
             await_change(handle, "add a learner", handle.add_learner(*node)).await;
         }
+
         let votes = |node: &NodeId| present.iter().flatten().any(|voter| voter == node);
         let lag_max = if handle.id().as_inbox_group().is_some() { INBOX_LEARNER_LAG_MAX } else { LEARNER_LAG_MAX };
         let me = groups.me();
         let is_reached = |node: &NodeId| *node == me || groups.mesh().is_reachable(*node);
+
         // Also check reachability, because in an idle group the lag of a dead learner stays small.
         let caught_up =
             |node: &NodeId| votes(node) || (is_reached(node) && handle.lag_of(*node).is_some_and(|lag| lag <= lag_max));
@@ -182,6 +192,7 @@ impl PlacementReconciler {
             }
             return false;
         }
+
         if !target.contains(&me) {
             for node in target.iter().filter(|node| votes(node)) {
                 if self.try_transfer_leadership(handle, *node).await {
@@ -189,6 +200,7 @@ impl PlacementReconciler {
                 }
             }
         }
+
         await_change(handle, "change the voters", handle.set_voters(target, former_stay_learners)).await;
         false
     }
@@ -202,36 +214,45 @@ impl PlacementReconciler {
             if applied.state.settings().is_none() {
                 return;
             }
+
             let members = applied.state.members();
             let staying = members.iter().filter(|(_, member)| !member.leaving).map(|(node, _)| *node);
             (members.keys().copied().collect::<BTreeSet<NodeId>>(), staying.collect::<Vec<NodeId>>())
         };
+
         self.warn_if_even_size(staying.len());
         let members = handle.members();
         for node in staying.iter().filter(|node| !members.contains(node)) {
             await_change(handle, "add a learner", handle.add_learner(*node)).await;
         }
+
         let mut present: Vec<NodeId> = handle.voter_sets().into_iter().flatten().collect();
+
         // If a voter must go, keep this leader and then the reachable nodes.
         present.sort_by_key(|node| (*node != groups.me(), !groups.mesh().is_reachable(*node), *node));
+
         let mut nodes = Layout::from_state(&groups.cluster().replica().read().state).nodes;
         for (id, node) in &mut nodes {
             node.may_receive &= *id == groups.me() || groups.mesh().is_reachable(*id);
         }
+
         let voters = voters::spread_over_zones(&nodes, &present);
         if voters.is_empty() || !self.reconcile_voters(handle, &voters, true).await {
             return;
         }
+
         let successors: Vec<NodeId> = {
             let applied = groups.cluster().replica().read();
             let is_drained = applied.state.is_draining(groups.me());
             voters.iter().copied().filter(|node| is_drained && !applied.state.is_draining(*node)).collect()
         };
+
         for node in successors {
             if self.try_transfer_leadership(handle, node).await {
                 return;
             }
         }
+
         // A removed member keeps receiving the log until it has the entry that removes it, so that it exits by itself.
         let knows = |node: &NodeId| !groups.mesh().is_reachable(*node) || handle.lag_of(*node) == Some(0);
         let gone: BTreeSet<NodeId> = members.difference(&all).copied().filter(knows).collect();
@@ -255,12 +276,14 @@ impl PlacementReconciler {
         let groups = self.replication.groups();
         let handle = groups.cluster().handle();
         let Some(term) = handle.leading_term() else { return };
+
         let voters: BTreeSet<NodeId> = handle.voter_sets().into_iter().flatten().collect();
         let change = {
             let applied = groups.cluster().replica().read();
             next_change(&applied.state, &voters)
         };
         let Some(change) = change else { return };
+
         match self.replication.cluster().propose_in_term(change.clone(), term, CHANGE_TIMEOUT).await {
             Ok(ClusterOutcome::Refused(refusal)) => {
                 tracing::info!(%change, %refusal, "the planned change was rejected because the cluster state has changed")
@@ -287,6 +310,7 @@ fn next_change(state: &ClusterState, voters: &BTreeSet<NodeId>) -> Option<Cluste
     if let Some((node, _)) = left {
         return Some(ClusterChange::RemoveMember { node: *node });
     }
+
     let (partition, replicas) = Layout::from_state(state).next_move_with_limit(MOVE_CONCURRENCY)?;
     Some(ClusterChange::SetPlacement { partition, replicas })
 }

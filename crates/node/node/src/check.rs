@@ -17,5 +17,6 @@ pub fn check(config: &Config) -> Vec<StartError> {
         tls_files::certificates(config).map(drop),
         certificates::load(config).map(drop).map_err(StartError::from),
     ];
+
     parts.into_iter().filter_map(Result::err).collect()
 }

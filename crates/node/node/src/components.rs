@@ -109,15 +109,18 @@ impl Components {
             certificates,
             shown_settings,
         } = joined;
+
         let me = rejoin_request.node;
         let member = settings::member(config, rejoin_request)?;
         let connections = Connections::default();
+
         let initial_format = directory.initial_format()?;
         let topology = rollcall_serving::topology(bootstrap);
         let groups = settings::groups(config, bootstrap, initial_format);
         let endings = Arc::new(connections.clone());
         let replication = Replication::start(me, topology, store.clone().into(), mesh.clone(), endings, groups).await?;
         maintenance.spawn(audit_logger::run(replication.clone(), config.node.data_dir.clone()));
+
         let gate = Arc::new(NodeLeaseGate::new(member.lease, member.pause_ms));
 
         let accounts =
@@ -134,12 +137,14 @@ impl Components {
 
         let resources = Arc::new(ResourceCompiler::new(replication.clone()).await);
         watch_identity_providers(&resources.catalog(), Arc::<Admission>::downgrade(&admission));
+
         let inbox_routes = replication.inbox_routes().clone();
         let strategy = settings::shared_strategy(config);
         let summaries = config.cluster.route_summaries.clone();
         let forwarder = Arc::new(Forwarder::new(me, mesh.clone(), strategy, summaries, inbox_routes));
         replication.follow_inbox_routes(forwarder.routes());
         replication.filter_feeds(forwarder.clone(), gate.clone());
+
         let groups = replication.groups().clone();
         let marks = Arc::<EventDeliveryProgress>::default();
         let broker = Broker::new(
@@ -167,6 +172,7 @@ impl Components {
                 scale_out: replication.groups().scale_out().clone(),
             },
         );
+
         maintenance.spawn(publish_events(device_events, broker.session_events.clone()));
         let streams = IncomingStreams::new(Arc::new(StreamReceiver::new(broker.delivery.clone(), forwarder.routes())));
 
@@ -184,8 +190,10 @@ impl Components {
             &resources.catalog(),
             resources.clone(),
         ));
+
         let member = Member::new(member, replication, broker, gate, marks, quota.clone());
         member.replication.follow_feeds(&[member.feed_reader()]);
+
         let join_readiness = Arc::new(JoinReadiness::new(member.replication.groups().clone(), directory.clone())?);
         let archive = Arc::new(MonitoringArchive::open(directory, member.replication.clone()));
         let counters = alarm_sources.counters.clone();
@@ -197,6 +205,7 @@ impl Components {
             memory: Arc::new(ProcessMemory::default()),
             files: files.clone(),
         };
+
         Ok(Components {
             certificates,
             initial_format,

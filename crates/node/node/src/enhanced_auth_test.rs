@@ -124,34 +124,45 @@ async fn a_custom_auth_method_authenticates_socket_connections() {
     let mut config = Config::default();
     config.node.data_dir = folder.path().join("data");
     config.listeners.mqtt = Some(mqtt);
+
     config.listeners.mesh = free();
     config.listeners.http = Some(free());
     config.listeners.admin = Some(free());
+
     let password = Some(Secret::new("a password that nobody uses"));
     config.auth.bootstrap_users =
         vec![BootstrapUser { username: "ada".to_owned(), password, ..BootstrapUser::default() }];
+
     let log = LogHooks { health_check: Box::new(|| None), level: Arc::new(NoLog) };
     let loaded = LoadedConfig { config, origins: Default::default(), warnings: Vec::new() };
     let node = Node::start_with(loaded, log, vec![Arc::new(Next)]).await.unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
     let mut running = JoinSet::new();
     running.spawn(node.run_until_stopped(async move { drop(stopped.await) }));
+
     let exchange = async {
         let mut wrong = challenged(mqtt).await;
         wrong.write_all(&auth(&[8])).await.unwrap();
+
         let refused = next(&mut wrong).await;
         assert_eq!((refused[0], refused[3]), (0x20, 0x87), "{refused:02x?}");
+
         let mut right = challenged(mqtt).await;
         right.write_all(&auth(&[9])).await.unwrap();
+
         let connack = next(&mut right).await;
         assert_eq!((connack[0], connack[3]), (0x20, 0), "{connack:02x?}");
+
         let expected = properties(b"ok");
         assert!(connack.windows(expected.len()).any(|part| part == expected), "{connack:02x?}");
+
         right.write_all(&[0xC0, 0]).await.unwrap();
         assert_eq!(next(&mut right).await, [0xD0, 0]);
     };
+
     tokio::time::timeout(WITHIN, exchange).await.expect("not within the time");
     drop(stop);
+
     let ended = tokio::time::timeout(WITHIN, running.join_next()).await.expect("it stops");
     ended.unwrap().unwrap().unwrap();
 }

@@ -16,6 +16,7 @@ pub(crate) async fn report(config: Config, mesh: Arc<Mesh>, replication: Arc<Rep
         for refusal in formation::seed_rejections(&config.cluster.seeds, &mesh).await {
             tracing::warn!(%refusal, "a configured seed rejected this node; the node stays in its current cluster");
         }
+
         let unknown = unknown_users(&config, &replication).await;
         if !unknown.is_empty() {
             tracing::warn!(
@@ -32,12 +33,14 @@ pub(crate) async fn report(config: Config, mesh: Arc<Mesh>, replication: Arc<Rep
 async fn unknown_users(config: &Config, replication: &Replication) -> Vec<String> {
     let replica = replication.groups().cluster().replica();
     let mut watch = replica.watch();
+
     // Wait for the bootstrap command, which creates the initial users.
     while replica.read().state.formed_cluster().is_none() {
         if watch.changed().await.is_err() {
             return Vec::new();
         }
     }
+
     let applied = replica.read();
     let named = config.auth.bootstrap_users.iter().map(|user| &user.username);
     named.filter(|name| applied.state.user(name).is_none()).cloned().collect()

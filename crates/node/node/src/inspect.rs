@@ -51,15 +51,18 @@ pub async fn partitions_on_disk(path: &Path) -> Result<Vec<PartitionOnDisk>, Sta
         );
         return Err(StartError::Internal(what));
     }
+
     let directory = DataDirectory::open(path)?;
     let store = Store::open(&directory, StoreConfig::default())?;
     let mut groups = store.groups();
     groups.sort_unstable();
+
     let mut found = Vec::new();
     for partition in groups.into_iter().filter_map(rollcall_types::GroupId::as_partition) {
         let replica = rollcall_raft::load_offline_replica(&store, partition).await.map_err(StartError::Internal)?;
         let applied = replica.read();
         let feed = applied.state.presence.feed();
+
         // If the feed has dropped old entries, read from the first one that remains.
         let kept = feed.after(None, usize::MAX).or_else(|gap| feed.after(Some(gap.last_dropped), usize::MAX));
         let kept = kept.map_err(|gap| StartError::Internal(gap.to_string()))?;
@@ -69,6 +72,7 @@ pub async fn partitions_on_disk(path: &Path) -> Result<Vec<PartitionOnDisk>, Sta
             transitions: kept.iter().map(|entry| to_past_transition(partition, entry)).collect(),
         });
     }
+
     store.close();
     Ok(found)
 }
@@ -81,6 +85,7 @@ fn to_past_transition(partition: PartitionId, entry: &FeedEntry) -> PastTransiti
         Transition::WillReissued(_) => ("will_reissued", None),
         Transition::Alert(_) => ("alert", None),
     };
+
     PastTransition {
         partition: partition.0,
         index: entry.position.index.0,

@@ -54,6 +54,7 @@ pub(crate) fn counters() -> Arc<Counters> {
 /// Installs the recorder on the first call and returns a function that renders the metrics.
 pub(crate) fn renderer() -> RenderMetrics {
     process::mark_start();
+
     let handle = RECORDER.get_or_init(|| match install() {
         Ok(handle) => {
             rollcall_broker::describe_metrics();
@@ -66,6 +67,7 @@ pub(crate) fn renderer() -> RenderMetrics {
             None
         }
     });
+
     Arc::new(move || handle.as_ref().map(|handle| render(&COUNTERS, handle)).unwrap_or_default())
 }
 

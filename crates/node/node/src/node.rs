@@ -144,11 +144,13 @@ impl Node {
             components: Arc::downgrade(&parts),
             mesh: OnceLock::new(),
         });
+
         let alarm_sources = AlarmSources {
             readiness: readiness.clone(),
             counters: metrics_text::counters(),
             reloader: reloader.clone(),
         };
+
         let files = open_files::budget(config.listeners.https.is_some());
         let gateway = GatewayConfig { files: files.clone(), ..settings::gateway(&config, certificates.clone()) };
         let probes = Probes {
@@ -158,14 +160,17 @@ impl Node {
             transient_metrics: metrics_text::render_transient,
             management: rollcall_management::API,
         };
+
         let gateway = Gateway::start(gateway, probes, Arc::clone(&gateway_dependencies))
             .map_err(|error| StartError::Gateway(error.to_string()))?;
         let advertised_hello = Arc::new(AdvertisedHello::default());
         let calls = Arc::new(PeerCallDispatcher(Arc::clone(&parts)));
         let mesh_files = certificates::load(&config)?;
+
         let mut mesh = settings::mesh(&config);
         mesh.tls = mesh_files.as_ref().map(|files| Arc::unwrap_or_clone(files.current()));
         mesh.connections_max = files.mesh_connections_max();
+
         let mesh = Arc::new(Mesh::start(mesh, calls, advertised_hello.clone())?);
         readiness.mesh.get_or_init(|| Arc::downgrade(&mesh));
         let mesh_certificates = mesh_files.map(|files| certificates::watch(files, Arc::clone(&mesh), &reloader));
@@ -186,8 +191,10 @@ impl Node {
             components: Arc::clone(&parts),
             gateway_dependencies,
         };
+
         let mut main_task = JoinSet::new();
         main_task.spawn(startup.run(authenticators, methods, alarm_sources, stop.clone()));
+
         let mut maintenance = JoinSet::new();
         maintenance.spawn(async {
             loop {
@@ -195,10 +202,12 @@ impl Node {
                 metrics_text::drain_samples();
             }
         });
+
         maintenance.spawn(reload_files(reloader));
         for keys in key_sets {
             maintenance.spawn(async move { keys.run_refresh_loop().await });
         }
+
         Ok(Node {
             gateway,
             mesh,
@@ -238,12 +247,15 @@ impl Node {
             () = wait_for_disk_recovery(&self.components) => (ShutdownOutcome::Restart, None),
             ended = self.main_task.join_next() => (ShutdownOutcome::Exit, ended),
         };
+
         self.leaving.send_replace(true);
         self.stop.cancel();
+
         let ended = ended.or(self.main_task.join_next().await);
         self.gateway.stop().await;
         self.mesh.shutdown().await;
         self.maintenance_tasks.shutdown().await;
+
         match ended {
             None | Some(Ok(Ok(()) | Err(StartError::Stopped))) => Ok(stopped),
             Some(Ok(Err(error))) => Err(error),
@@ -262,12 +274,14 @@ fn with_current_metrics(
         let mut text = render();
         let kinds = [SocketKind::Handshake, SocketKind::Client, SocketKind::Http, SocketKind::Admin];
         text.push_str(&process::render_metrics(kinds.into_iter().map(|kind| files.count(kind)).sum()));
+
         if let Some(parts) = components.upgrade().as_deref().and_then(OnceLock::get) {
             text.push_str(&metrics_text::render_transient(&|| {
                 parts.member.broker.admin.export_topic_metrics();
                 rollcall_operations::backup::age::export(&parts.member.replication);
             }));
         }
+
         text
     })
 }
@@ -294,6 +308,7 @@ async fn wait_for_disk_recovery(parts: &OnceLock<Components>) {
             break;
         }
     }
+
     tracing::info!("the disk has room again; restarting the node");
 }
 
@@ -344,6 +359,7 @@ impl Startup {
             certificates: self.certificates.clone(),
             shown_settings: self.shown_settings.clone(),
         };
+
         let mut maintenance = JoinSet::new();
         let parts = Components::build(joined, &mut maintenance).await?;
         if let Err(error) = self.second_cluster.check_start(&founding, parts.member.replication.groups()).await {
@@ -351,6 +367,7 @@ impl Startup {
             maintenance.shutdown().await;
             return Err(error);
         }
+
         let parts = self.components.get_or_init(|| parts);
         if parts.member.replication.groups().has_serving_format() {
             self.open_api(parts);
@@ -394,8 +411,10 @@ impl Startup {
             group = groups.until_diverged() => StartError::Diverged(group),
             error = self.second_cluster.until_dialled(founding, groups) => error,
         };
+
         tracing::error!(%error, "fatal error; this node is disconnecting its clients and stopping");
         groups.disable_queries();
+
         // Close all connections immediately, not in drain batches: other nodes may already report these clients
         // offline.
         parts.member.broker.drainer.close_all(DisconnectReason::NodeLost);
@@ -443,18 +462,21 @@ impl Startup {
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.resources.clone().run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.integration.clone().run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.alarms.clone().run()));
+
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.statistics.clone().run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.archive.clone().run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.nodes.clone().run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.rebalancer.clone().run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.spool_space.clone().run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(broker.overload.clone().protect_runtime()));
+
         tasks.spawn(ignored_settings::report(
             self.config.clone(),
             self.mesh.clone(),
             replication.clone(),
             stop.clone(),
         ));
+
         let accounts = parts.accounts.clone();
         let certificates = self.certificates.clone();
         tasks.spawn(accounts::watch_offline_sessions(accounts.clone(), broker.clone(), stop.clone()));
@@ -465,6 +487,7 @@ impl Startup {
             certificates,
             stop.clone(),
         ));
+
         let members = MembershipWatcher {
             replication: replication.clone(),
             mesh: self.mesh.clone(),
@@ -474,6 +497,7 @@ impl Startup {
             config: self.config.clone(),
             hello: self.hello(),
         };
+
         tasks.spawn(members.run(stop.clone()));
         let forwarder = parts.forwarder.clone();
         let stop = stop.clone();
@@ -520,9 +544,11 @@ impl Startup {
                     founding.name, self.config.cluster.name
                 )));
             }
+
             self.advertise_cluster(mine, &founding)?;
             return Ok((identity.node, founding));
         }
+
         self.advertised_hello.set(&mine)?;
         let keep = u32::try_from(self.config.cluster.offline_record_keep_s).unwrap_or(u32::MAX);
         let (me, founding) = formation::bootstrap_or_join(
@@ -535,6 +561,7 @@ impl Startup {
             stop,
         )
         .await?;
+
         self.advertise_cluster(mine, &founding)?;
         Ok((me, founding))
     }

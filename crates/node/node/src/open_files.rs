@@ -10,6 +10,7 @@ pub(crate) fn budget(has_https: bool) -> Arc<FileBudget> {
     let limit = rollcall_platform::open_files::limit().and_then(|limit| usize::try_from(limit).ok());
     let budget = limit.map_or_else(FileBudget::default, FileBudget::new);
     let budget = if has_https { budget.with_https() } else { budget };
+
     metrics::describe_gauge!(
         CONNECTIONS_CAPACITY,
         metrics::Unit::Count,

@@ -17,15 +17,18 @@ const KEY_BYTES: usize = 32;
 /// A missing or truncated key is replaced. Clients of the previous process then wait for their own timeout.
 pub(crate) fn load_or_create(data_directory: &Path) -> Vec<u8> {
     let path = data_directory.join(FILE_NAME);
+
     // A power loss can leave a file of zeros.
     if let Some(key) = fs::read(&path).ok().filter(|key| key.len() == KEY_BYTES && *key != [0; KEY_BYTES]) {
         return key;
     }
+
     let key: [u8; KEY_BYTES] = rand::random();
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
     if let Err(error) = file.and_then(|mut file| file.write_all(&key)) {
         tracing::warn!(%error, path = %path.display(), "cannot store the QUIC reset key; it lasts until the next restart");
     }
+
     key.to_vec()
 }
 
@@ -41,6 +44,7 @@ mod tests {
         let key = load_or_create(one.path());
         assert_eq!(load_or_create(one.path()), key);
         assert_ne!(load_or_create(other.path()), key);
+
         for damaged in [&[1][..], &[0; KEY_BYTES]] {
             fs::write(one.path().join(FILE_NAME), damaged).unwrap();
             assert_ne!(load_or_create(one.path()), damaged);

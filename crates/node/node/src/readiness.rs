@@ -43,11 +43,13 @@ impl ReadinessAlarms for NodeReadiness {
                 alarms.extend(parts.join_readiness.not_ready_reason().map(|why| Alarm::new(AlarmKind::Joining, why)));
             }
         }
+
         // A misconfigured peer must not make a node unready that has a quorum without it.
         let lacks_peers = alarms.iter().any(|alarm| matches!(alarm.kind, AlarmKind::Starting | AlarmKind::NoLease));
         if lacks_peers && self.mesh.get().and_then(Weak::upgrade).is_some_and(|mesh| mesh.has_secret_mismatch()) {
             alarms.push(Alarm::about(AlarmKind::NoQuorum, "cluster_secret", SECRET_MISMATCH));
         }
+
         alarms
     }
 }

@@ -124,6 +124,7 @@ fn publish_limits(config: &Config) -> PublishLimits {
         0 => limits.packet_bytes_max,
         payload => payload,
     };
+
     PublishLimits {
         topic_bytes_max: limits.topic_bytes_max,
         topic_levels_max: limits.topic_levels_max,
@@ -231,6 +232,7 @@ fn client_limits(config: &Config) -> Limits {
     let limits = &config.limits;
     let conformance = config.node.profile == Profile::Conformance;
     let defaults = Limits::default();
+
     // A limit of 0 falls back to the maximum that MQTT or the links between nodes support.
     let or_most = |limit, max| if limit == 0 { max } else { limit };
     let packet_bytes_max = or_most(limits.packet_bytes_max, PACKET_BYTES_MAX);
@@ -398,6 +400,7 @@ mod tests {
             InboxLimits { messages: u32::MAX, bytes: rollcall_inbox::DEFAULT_QUEUE_BYTES, group_bytes: 1 << 30 }
         );
         assert_eq!(inbox_limits(&config, 64).group_bytes, 256 << 20);
+
         config.limits.inbox_bytes = 0;
         config.limits.client_queue_messages = Some(1000);
         assert_eq!(inbox_limits(&config, 4), InboxLimits { messages: 1000, bytes: 256 << 20, group_bytes: u64::MAX });
@@ -407,7 +410,9 @@ mod tests {
     fn limits_of_one_client_are_those_configured() {
         let mut config = Config::default();
         assert_eq!(client_limits(&config), Limits::default());
+
         config.broker.queue_memory_bytes = 8;
+
         let expected = BrokerConfig {
             node_name: config.node.name.clone(),
             queue_memory_bytes: 8,
@@ -420,14 +425,18 @@ mod tests {
             ..BrokerConfig::default()
         };
         assert_eq!(broker(&config), expected);
+
         config.limits.client_inflight = 3;
         config.limits.topic_alias_max = 4;
+
         let limits = client_limits(&config);
         assert_eq!((limits.client_inflight, limits.topic_alias_maximum), (NonZeroU16::new(3), 4));
+
         config.limits.client_queue_messages = Some(0);
         config.limits.client_queue_bytes = Some(5);
         config.limits.client_messages_per_second = 6;
         config.limits.client_takeovers_per_minute = 7;
+
         let limits = broker(&config);
         assert_eq!((limits.client_queue_messages, limits.client_queue_bytes), (usize::MAX, 5), "0 = off");
         assert_eq!((limits.client_messages_per_second, limits.client_takeovers_per_minute), (6, 7));
@@ -450,6 +459,7 @@ mod tests {
         config.limits.connections = 30_000;
         config.cluster.expect_nodes = 3;
         assert_eq!(broker(&config).client_filters, 30);
+
         let rates = admission(&config);
         assert_eq!((rates.connects_per_second, rates.will_connects_per_second), (100, 33));
         assert_eq!((rates.subscribes_per_second, rates.unsubscribes_per_second), (100, 100));
@@ -466,10 +476,12 @@ mod tests {
         limits.packet_bytes_max = 0;
         limits.payload_bytes_max = 0;
         limits.client_id_bytes_max = 0;
+
         limits.topic_bytes_max = 0;
         limits.topic_levels_max = 0;
         limits.session_expiry_max_s = 0;
         config.validate().unwrap();
+
         let limits = client_limits(&config);
         assert_eq!((limits.packet_bytes_max, limits.client_id_bytes_max), (PACKET_BYTES_MAX, 65_535));
         assert_eq!(publish_limits(&config).payload_bytes_max, PACKET_BYTES_MAX as usize);
@@ -484,11 +496,13 @@ mod tests {
         let mut config = Config::default();
         let usual = client_limits(&config);
         assert_eq!((usual.packet_bytes_max, usual.receive_maximum), (1024 * 1024, 1024));
+
         config.node.profile = Profile::Conformance;
         let limits = client_limits(&config);
         assert_eq!((limits.packet_bytes_max, limits.receive_maximum), (65_000, 100));
         assert_eq!(limits.keep_alive_max_s, 60);
         assert_eq!(limits.topic_alias_maximum, 10);
+
         config.limits.packet_bytes_max = 1000;
         assert_eq!(client_limits(&config).packet_bytes_max, 1000, "a smaller one that was asked for stays");
     }

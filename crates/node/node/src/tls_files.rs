@@ -13,6 +13,7 @@ pub(crate) fn certificates(config: &Config) -> Result<Option<Arc<Certificates>>,
     {
         return Ok(None);
     }
+
     let files = |tls: &ListenerTls| CertificateFiles {
         cert_file: tls.cert_file.clone(),
         key_file: tls.key_file.clone(),
@@ -22,6 +23,7 @@ pub(crate) fn certificates(config: &Config) -> Result<Option<Arc<Certificates>>,
         client_certificate_optional: tls.client_certificate_optional,
         client_certificate_v1: tls.client_certificate_v1,
     };
+
     let loaded = Certificates::load(listeners.tls.iter().map(files).collect())?;
     Ok(Some(Arc::new(loaded)))
 }

@@ -52,12 +52,14 @@ impl Batch {
         if end <= logged {
             return None;
         }
+
         let first = if is_restored == logged.is_restored {
             logged.number + 1
         } else {
             // The cluster that the backup came from has logged the earlier records.
             audit.iter().rfind(|record| record.action == "restore").or(audit.front())?.number
         };
+
         let records: Vec<AuditRecord> = audit.iter().filter(|record| record.number >= first).cloned().collect();
         let is_new_node = logged == Position::default();
         let missed = if is_new_node { 0 } else { (end.number + 1).saturating_sub(first + records.len() as u64) };
@@ -72,6 +74,7 @@ impl Batch {
                 "audit records were dropped before this node could log them; see the logs of the other nodes"
             );
         }
+
         for record in &self.records {
             // Both log formats quote and escape `&str` fields. The text format would not escape a `%` field.
             tracing::info!(
@@ -96,11 +99,13 @@ pub async fn run(replication: Arc<Replication>, data_dir: PathBuf) {
     let load_path = path.clone();
     let mut position = spawn_blocking(move || Position::load(&load_path)).await.unwrap_or_default();
     let (sender, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
+
     // The runtime waits for its blocking tasks, so with one of those a stalled log reader would prevent the exit.
     if let Err(error) = thread::Builder::new().name("audit-logger".to_owned()).spawn(move || write(batches, &path)) {
         tracing::error!(%error, "cannot start a thread; this node does not log audit records until it restarts");
         return;
     }
+
     let mut watch = replication.groups().cluster().replica().watch();
     while let Ok(permit) = sender.reserve().await {
         if let Some(batch) = next_batch(&replication, position) {
@@ -145,6 +150,7 @@ mod tests {
             detail: String::new(),
             request: 0,
         };
+
         let audit = VecDeque::from([5, 6, 7, 9, 10].map(record));
         let batch = Batch::after(Position { is_restored: logged.0, number: logged.1 }, &audit, is_restored)?;
         Some((batch.records.iter().map(|record| record.number).collect(), batch.missed))

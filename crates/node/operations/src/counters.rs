@@ -124,9 +124,11 @@ impl Counters {
                 ExporterHandle::Counter(_) => stored,
                 ExporterHandle::Gauge(_) => f64::from_bits(stored) as u64,
             };
+
             let [label, second_label] = [0, 1].map(|n| key.labels().nth(n).map_or("", Label::value).to_owned());
             samples.push(Sample { metric: series.metric, label, second_label, value });
         }
+
         samples
     }
 

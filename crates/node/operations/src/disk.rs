@@ -100,6 +100,7 @@ impl SpoolSpaceMonitor {
                 let spaces = join_all(calls).await;
                 self.member.broker.exporter.set_disk_limit(reports.update(members.into_iter().zip(spaces).collect()));
             }
+
             next_tick(CHECK_INTERVAL).await;
         }
     }
@@ -113,6 +114,7 @@ impl SpoolSpaceMonitor {
             spool_bytes +=
                 hosted.replica().read().state.state.spools().all().values().map(Spool::pending_bytes).sum::<u64>();
         }
+
         let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
         (disk.f_blocks > 0).then_some(SpoolSpace { spool_bytes, free_bytes })
     }

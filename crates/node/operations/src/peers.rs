@@ -22,6 +22,7 @@ impl Peers {
                 others.push((*node, member.name.0.clone()));
             }
         }
+
         others.sort_by_key(|(node, _)| (*node < me, *node));
         others
     }

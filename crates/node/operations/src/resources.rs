@@ -38,6 +38,7 @@ impl ResourceCompiler {
             }
             applied.state.resources().clone()
         };
+
         let catalog = self.catalog();
         let revision = resources.revision();
         match tokio::task::spawn_blocking(move || catalog.update(resources)).await {

@@ -17,6 +17,7 @@ pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
         warnings = loaded.warnings;
         warnings.iter().for_each(|warning| output::print_stderr(format_args!("warning: {warning}")));
         telemetry::check(&loaded.config.telemetry)?;
+
         let problems = rollcall_node::check(&loaded.config);
         if problems.is_empty() {
             Ok(())
@@ -24,6 +25,7 @@ pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
             Err(Failure::from_messages(problems.iter().map(ToString::to_string).collect()))
         }
     });
+
     let file = path.display();
     let errors = checked.as_ref().err().map_or(&[][..], Failure::messages);
     if arguments.json {
@@ -32,6 +34,7 @@ pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
     } else if errors.is_empty() {
         output::line(format_args!("{file} is valid"))?;
     }
+
     checked
 }
 
@@ -46,6 +49,7 @@ pub(crate) fn show(arguments: &ShowArguments) -> Result<(), Failure> {
             .collect();
         return output::json(json!(listed));
     }
+
     let rows: Vec<Vec<String>> = entries
         .iter()
         .map(|entry| {
@@ -53,5 +57,6 @@ pub(crate) fn show(arguments: &ShowArguments) -> Result<(), Failure> {
             vec![entry.path.clone(), value, entry.origin.to_string()]
         })
         .collect();
+
     output::print(output::table(&["key", "value", "from"], &rows, &mut Vec::new(), true))
 }

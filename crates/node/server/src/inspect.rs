@@ -26,5 +26,6 @@ fn print(on_disk: &PartitionOnDisk, client: Option<&str>) -> Result<(), Failure>
             text.push_str(&line);
         }
     }
+
     output::json(text)
 }

@@ -32,6 +32,7 @@ pub(crate) fn normalize(directives: &str) -> Result<String, String> {
     if given.is_empty() {
         return Err("the value is empty; use error, warn, info, debug or trace".to_owned());
     }
+
     for directive in &given {
         // A directive is `target=level` or just a level. A target may be a span with fields, which also contain `=`.
         let level = directive.rsplit(['=', ']']).next().unwrap_or(directive);
@@ -42,6 +43,7 @@ pub(crate) fn normalize(directives: &str) -> Result<String, String> {
             ));
         }
     }
+
     // Of two directives for one target the later applies, so the user's own come last.
     let mut all = vec![DEFAULT_LEVEL.to_owned()];
     all.extend(for_moved_code(&given));
@@ -53,8 +55,10 @@ pub(crate) fn normalize(directives: &str) -> Result<String, String> {
 fn for_moved_code(given: &[&str]) -> Vec<String> {
     let mut targeted: Vec<(&str, &str)> =
         given.iter().filter_map(|directive| Some(directive.split_at(directive.find(['[', '='])?))).collect();
+
     // Several prefixes can yield the same target, and the longest must apply.
     targeted.sort_by_key(|(target, _)| target.len());
+
     let mut added = Vec::new();
     for (target, rest) in targeted {
         for (released, current) in MOVED_TARGETS {
@@ -65,6 +69,7 @@ fn for_moved_code(given: &[&str]) -> Vec<String> {
             }
         }
     }
+
     added
 }
 
@@ -103,6 +108,7 @@ mod tests {
         ] {
             assert_eq!(normalize(directives).as_deref(), Ok(wanted));
         }
+
         for wrong in [
             "",
             " ",

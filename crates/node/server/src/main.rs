@@ -31,6 +31,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let command = grammar::help::grouped(empty_variables::ignore(Cli::command()));
     let words = grammar::normalize(&command, std::env::args_os().collect());
+
     // On a usage error, this exits with code 2.
     let matches = command.get_matches_from(words);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

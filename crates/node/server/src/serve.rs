@@ -29,16 +29,20 @@ pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
 fn run_once(arguments: &ServerArguments) -> Result<ShutdownOutcome, Failure> {
     let loaded = config_file::load(arguments.config.as_deref())?;
     let logging = telemetry::start(&loaded.config)?;
+
     for warning in &loaded.warnings {
         tracing::warn!(warning, "configuration");
     }
+
     if !kernel::is_linux() {
         tracing::warn!("using the portable fallbacks instead of Linux interfaces; they are for development only");
     }
+
     match open_files::raise_limit() {
         Some(files) => tracing::info!(files, "maximum number of open files"),
         None => tracing::info!("the number of open files is unlimited"),
     }
+
     // Set the default for TLS configurations that specify no crypto provider. An error means that a default is already
     // set.
     #[expect(deprecated, reason = "TLS uses ring, which has no post-quantum key exchange")]
@@ -49,6 +53,7 @@ fn run_once(arguments: &ServerArguments) -> Result<ShutdownOutcome, Failure> {
         .thread_name("rollcall")
         .build()
         .map_err(|error| Failure::io("cannot start the runtime", &error))?;
+
     runtime.block_on(serve(loaded, logging.log(), arguments.stop_with_stdin))
 }
 
@@ -67,6 +72,7 @@ async fn serve(config: LoadedConfig, log: LogHooks, stop_with_stdin: bool) -> Re
         let _ = stopped.await;
     });
     tokio::pin!(node);
+
     tokio::select! {
         ended = &mut node => return ended,
         request = stops.next() => {
@@ -75,6 +81,7 @@ async fn serve(config: LoadedConfig, log: LogHooks, stop_with_stdin: bool) -> Re
             let _ = stop.send(());
         }
     }
+
     tokio::select! {
         ended = &mut node => ended.map(|_| ShutdownOutcome::Exit).inspect(|_| tracing::info!("stopped")),
         request = stops.next() => Err(Failure::new(format!("stopped by a second {request} before the drain finished"))),
@@ -91,10 +98,12 @@ async fn run_node(
     let node = Node::start(config, log).await.map_err(failed)?;
     let mut reporter = tokio::task::JoinSet::new();
     reporter.spawn(systemd::report_readiness(node.readiness_probe()));
+
     let shutdown = async move {
         shutdown.await;
         // Keep "draining" as the last status.
         drop(reporter);
     };
+
     node.run_until_stopped(shutdown).await.map_err(failed)
 }

@@ -25,6 +25,7 @@ impl StopRequests {
             true => Some(pipe::Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?),
             false => None,
         };
+
         Ok(StopRequests {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,

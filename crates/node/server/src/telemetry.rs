@@ -96,12 +96,14 @@ pub(crate) fn start(config: &Config) -> Result<Logging, Failure> {
         Ok(directives) if !directives.is_empty() => ("RUST_LOG", directives),
         _ => ("telemetry.log_level", telemetry.log_level.clone()),
     };
+
     let filter = parse_filter(named, &directives)?;
     let (writer, guard) = NonBlockingBuilder::default()
         .lossy(true)
         .buffered_lines_limit(QUEUED_LINES_MAX)
         .thread_name("log-writer")
         .finish(io::stderr());
+
     let dropped = writer.error_counter();
     let (filter, handle) = reload::Layer::new(filter);
     let filter = or_audit(filter);
@@ -110,6 +112,7 @@ pub(crate) fn start(config: &Config) -> Result<Logging, Failure> {
         LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).with_filter(filter).boxed(),
         LogFormat::Json => lines.json().with_filter(filter).boxed(),
     }];
+
     let traces = if telemetry.otlp_endpoint.is_empty() {
         None
     } else {
@@ -120,11 +123,14 @@ pub(crate) fn start(config: &Config) -> Result<Logging, Failure> {
             version: env!("CARGO_PKG_VERSION"),
         })
         .map_err(|error| Failure::new(error.to_string()))?;
+
         layers.push(layer.boxed());
         Some(export)
     };
+
     let subscriber = tracing_subscriber::registry().with(layers);
     subscriber.try_init().map_err(|error| Failure::new(format!("cannot set up logging: {error}")))?;
+
     let level = Arc::new(ReloadableFilter { directives: Mutex::new(directives), filter: handle });
     Ok(Logging { dropped, level, _writer: guard, _traces: traces })
 }
@@ -145,6 +151,7 @@ impl Logging {
             if now > seen.0 {
                 *seen = (now, Some(Instant::now()));
             }
+
             let lately = seen.1.is_some_and(|at| at.elapsed() < DROP_WARNING_DURATION);
             lately.then(|| format!("{now} log lines were dropped: standard error is not being read fast enough"))
         })
@@ -203,13 +210,17 @@ mod tests {
             };
             say("no");
             assert_eq!(level.set("debug"), Ok(()));
+
             say("yes");
             assert!(level.set("rollcall=loud").is_err());
             assert_eq!(level.directives(), "debug");
+
             say("still");
             assert_eq!(level.set("warn"), Ok(()));
+
             say("no more");
         });
+
         let lines = String::from_utf8(lines.0.lock().unwrap_or_else(PoisonError::into_inner).clone());
         let lines = lines.unwrap_or_else(|error| panic!("{error}"));
         let line =
@@ -233,6 +244,7 @@ mod tests {
             }
             assert_eq!(level.directives(), "rollcall_raft=debug");
         });
+
         let lines = lines.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         assert_eq!(lines.iter().filter(|byte| **byte == b'\n').count(), 6);
     }
@@ -250,6 +262,7 @@ mod tests {
                 tracing::debug!("other");
             }
         });
+
         let [audit, other] = outputs.map(|lines| String::from_utf8(lines.0.lock().unwrap().clone()).unwrap());
         assert_eq!((audit.lines().count(), other.lines().count()), (4, 1));
         assert!(audit.lines().all(|line| line.ends_with(r#"by="Zoë\" number=1\n\u{1b}[0m""#)), "{audit}");
@@ -264,10 +277,12 @@ mod tests {
             Logging { dropped: writer.error_counter(), level: level("info").0, _writer: guard, _traces: None };
         let complaint = logging.dropped_lines_warning();
         assert_eq!(complaint(), None);
+
         for _ in 0..16 {
             writer.write_all(b"a line\n").unwrap_or_else(|error| panic!("{error}"));
         }
         assert!(complaint().is_some_and(|sentence| sentence.contains("log lines were dropped")));
+
         drop(go_on);
     }
 }

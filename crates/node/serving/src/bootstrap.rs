@@ -35,6 +35,7 @@ pub async fn bootstrap_cluster<E: From<ServeError>>(
     let topology = &topology(founding);
     let founder = is_bootstrap_node(founding, me);
     let groups = replication.groups();
+
     let initialize = async |mine_only: bool| {
         for handle in bootstrap_groups(replication) {
             let replicas = replicas_of(topology, handle.id());
@@ -42,6 +43,7 @@ pub async fn bootstrap_cluster<E: From<ServeError>>(
                 None => topology.cluster_voters.first().copied(),
                 Some(p) => topology.placement.get(&p).and_then(|r| r.first().copied()),
             };
+
             if replicas.contains(&me)
                 && (!mine_only || first == Some(me))
                 && let Err(error) = handle.initialize(&replicas).await
@@ -50,10 +52,12 @@ pub async fn bootstrap_cluster<E: From<ServeError>>(
             }
         }
     };
+
     // The preferred leader initializes a group first; the other replicas do so only after a delay.
     if founder {
         initialize(true).await;
     }
+
     let late = tokio::time::Instant::now() + INITIALIZE_DELAY;
     let mut with_accounts = std::pin::pin!(with_accounts);
     let mut form = None;
@@ -61,12 +65,14 @@ pub async fn bootstrap_cluster<E: From<ServeError>>(
         if founder && tokio::time::Instant::now() >= late {
             initialize(false).await;
         }
+
         let unformed = groups.cluster().replica().read().state.settings().is_none();
         if unformed && groups.cluster().handle().is_leader() {
             let change = match &mut form {
                 Some(change) => change,
                 none => none.insert(ClusterChange::Form(Box::new(with_accounts.as_mut().await?))),
             };
+
             match replication.cluster().propose_change(change, PROPOSAL_TIMEOUT).await {
                 Ok(ClusterOutcome::Formed | ClusterOutcome::AlreadyFormed { .. }) => {}
                 Ok(other) => {
@@ -75,9 +81,11 @@ pub async fn bootstrap_cluster<E: From<ServeError>>(
                 Err(error) => tracing::info!(%error, "the bootstrap command is not committed yet"),
             }
         }
+
         let mut watch = groups.cluster().replica().watch();
         let _ = tokio::time::timeout(BOOTSTRAP_CHECK_INTERVAL, watch.changed()).await;
     }
+
     // A new cluster and one with the data of an older release both get their inbox groups here.
     replication.adopt_serving_format().await.map_err(|FormatHeldBack| ServeError::FormatHeldBack)?;
     Ok(())
@@ -94,11 +102,13 @@ async fn is_bootstrapped(me: NodeId, founder: bool, topology: &Topology, replica
     if replication.groups().cluster().replica().read().state.settings().is_none() {
         return false;
     }
+
     for handle in bootstrap_groups(replication) {
         if founder && replicas_of(topology, handle.id()).contains(&me) && !handle.is_initialized().await {
             return false;
         }
     }
+
     true
 }
 

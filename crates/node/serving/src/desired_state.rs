@@ -97,6 +97,7 @@ async fn wait_for(replication: &Replication, holds: impl Fn(&ClusterState) -> bo
         if holds(&replica.read().state) {
             return;
         }
+
         if watch.changed().await.is_err() {
             // The cluster group has stopped, so the node is shutting down.
             return std::future::pending().await;

@@ -120,14 +120,17 @@ impl Member {
         let replication = Arc::clone(&self.replication);
         let broker = Arc::clone(&self.broker);
         tasks.spawn(ingest_feeds(replication, broker, Arc::clone(&self.events), stop.clone()));
+
         let replication = Arc::clone(&self.replication);
         let broker = Arc::clone(&self.broker);
         tasks.spawn(repair_retained_wills(replication, broker, self.gate.clone(), stop.clone()));
         tasks.spawn(activity::run(Arc::clone(&self.replication), Arc::clone(&self.broker), stop.clone()));
         tasks.spawn(run_broker_tasks(Arc::clone(&self.broker), self.config.sys_interval, stop.clone()));
+
         let member = Arc::clone(self);
         let ended = stop.clone();
         tasks.spawn(async move { member.leases.run(ended).await });
+
         let member = Arc::clone(self);
         let ended = stop.clone();
         tasks.spawn(async move {
@@ -162,6 +165,7 @@ impl Member {
         } else if self.quota.is_starved() {
             alarms.push(Alarm::new(AlarmKind::NoQuotaShare, "this node has no share of the cluster-wide quota yet"));
         }
+
         alarms
     }
 
@@ -169,9 +173,11 @@ impl Member {
         if is_leaving(&self.replication) {
             return Some(Alarm::new(AlarmKind::Paused, "the node is leaving the cluster"));
         }
+
         if let Some(reason) = self.replication.groups().format_blocker() {
             return Some(Alarm::new(AlarmKind::Starting, reason));
         }
+
         let stopping =
             || self.broker.sockets.is_draining().then(|| Alarm::new(AlarmKind::Paused, "the node is stopping"));
         self.replication.groups().missing_quorum().map(|why| Alarm::new(AlarmKind::NoQuorum, why)).or_else(stopping)
@@ -199,6 +205,7 @@ fn replica_alarms(groups: &Groups) -> Vec<Alarm> {
             });
         }
     }
+
     alarms
 }
 
@@ -243,6 +250,7 @@ async fn run_broker_tasks(broker: Arc<Broker>, sys_interval: Duration, stop: Can
             broker.system_topics.publish();
         }
     };
+
     let retained = Arc::clone(&broker.retained).run();
     let shared = Arc::clone(&broker.shared).dispatch_orphans();
     let gauges = async {
@@ -252,6 +260,7 @@ async fn run_broker_tasks(broker: Arc<Broker>, sys_interval: Duration, stop: Can
             broker.admin.update_metrics();
         }
     };
+
     let expired = Arc::clone(&broker.connector).watch_credential_expiry();
     let events = Arc::clone(&broker.events).run();
     let inboxes = Arc::clone(&broker).run_inbox_tasks();

@@ -90,6 +90,7 @@ pub(crate) async fn run(
         unavailable: BTreeSet::new(),
         deferred: BTreeSet::new(),
     };
+
     let mut is_full = false;
     loop {
         tokio::select! {
@@ -97,16 +98,20 @@ pub(crate) async fn run(
             () = feeds.gap.notified() => is_full = true,
             () = tokio::time::sleep(lease / ROUNDS_PER_LEASE) => {}
         }
+
         is_full |= sweep.replication.presence().retry_releases();
         is_full |= feeds.is_stalled(sweep.replication.groups().topology().partitions, Instant::now());
+
         if is_full {
             sweep.unchecked.clear();
             sweep.cursors.clear();
         }
+
         let Some(found) = sweep.round(if is_full { Budget::FULL } else { Budget::PERIODIC }).await else { continue };
         if found.mismatched > 0 {
             tracing::debug!(?found, "sockets and claims differ");
         }
+
         // A full round that skipped a partition is repeated.
         is_full = found.released + found.closed > 0 || (is_full && !sweep.unavailable.is_empty());
     }
@@ -134,19 +139,24 @@ impl Sweep {
             let reconciler = Arc::clone(&self.reconciler);
             self.unchecked = run_blocking(move || reconciler.client_ids()).await.ok()?;
         }
+
         let groups = Arc::clone(self.replication.groups());
         let partitions = (0..groups.topology().partitions).map(PartitionId);
         let local: BTreeSet<PartitionId> = partitions.filter(|p| groups.readable_replica_of(*p).is_some()).collect();
         let is_remote = |id: &ClientId| !local.contains(&groups.partition_of(id));
         let mut checked = take_sample(&mut self.unchecked, budget, is_remote);
+
         self.deferred.extend(self.reconciler.unsettled());
         checked.extend(self.deferred.iter().cloned());
+
         let mut by_partition = BTreeMap::<PartitionId, Vec<ClientId>>::new();
         for id in &checked {
             by_partition.entry(groups.partition_of(id)).or_default().push(id.clone());
         }
+
         let mut claims = Vec::new();
         self.unavailable.clear();
+
         for partition in local {
             let clients = by_partition.remove(&partition).unwrap_or_default();
             if let Some(found) = self.local_claims(partition, clients, budget.records).await {
@@ -155,14 +165,18 @@ impl Sweep {
                 self.unavailable.insert(partition);
             }
         }
+
         let remote: Vec<ClientId> = by_partition.into_values().flatten().collect();
         claims.extend(self.remote_claims(&remote).await);
+
         if Mutant::ReconciliationNeedsAllPartitions.is_on() && !self.unavailable.is_empty() {
             return None;
         }
+
         // A socket whose claim could not be read is not a mismatch.
         checked.retain(|id| !self.unavailable.contains(&groups.partition_of(id)));
         self.deferred.retain(|id| self.unavailable.contains(&groups.partition_of(id)));
+
         let reconciler = Arc::clone(&self.reconciler);
         run_blocking(move || reconciler.reconcile(checked, claims)).await.ok()
     }
@@ -178,6 +192,7 @@ impl Sweep {
         if !self.replication.catch_up(partition).await {
             return None;
         }
+
         let owner = self.owner;
         let mut after = self.cursors.remove(&partition);
         let scan = run_blocking(move || {
@@ -189,17 +204,21 @@ impl Sweep {
                     (record.owner() == owner && record.online()).then(|| (id.clone(), record.epoch()))
                 }));
             }
+
             for _ in 0..records / SCAN_BATCH {
                 let (found, last) =
                     hosted.replica().read().state.presence.claims_after(owner, after.as_ref(), SCAN_BATCH);
                 claims.extend(found);
                 after = last;
+
                 if after.is_none() {
                     break;
                 }
             }
+
             (claims, after)
         });
+
         let (claims, after) = scan.await.ok()?;
         self.cursors.extend(after.map(|last| (partition, last)));
         Some(claims)
@@ -217,17 +236,20 @@ impl Sweep {
                 .filter(|id| !self.unavailable.contains(&groups.partition_of(id)))
                 .filter_map(|id| Some((id.clone(), self.reconciler.epoch_of(id)?)))
                 .collect();
+
             let statuses = join_all(held.iter().map(|(id, _)| self.replication.presence().status(id.clone()))).await;
             for ((client_id, epoch), status) in held.into_iter().zip(statuses) {
                 let Ok(status) = status else {
                     self.unavailable.insert(groups.partition_of(&client_id));
                     continue;
                 };
+
                 if status.online && status.epoch == Some(epoch) && status.node == name {
                     claims.push((client_id, epoch));
                 }
             }
         }
+
         claims
     }
 }
@@ -243,6 +265,7 @@ fn take_sample(unchecked: &mut Vec<ClientId>, budget: Budget, is_remote: impl Fn
         remote += usize::from(is_remote(&client_id));
         sample.push(client_id);
     }
+
     sample
 }
 

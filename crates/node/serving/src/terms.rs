@@ -111,6 +111,7 @@ impl<'a> ServingLoop<'a> {
             quit.cancel();
             std::future::pending::<()>().await;
         };
+
         let groups = self.member.replication.groups();
         let serving = async {
             while quit.run_until_cancelled(groups.until_writable()).await.is_some() && !quit.is_cancelled() {
@@ -122,38 +123,46 @@ impl<'a> ServingLoop<'a> {
                         () = desired_state::wait_for_pause_state(&self.member.replication, false) => {}
                     }
                 }
+
                 // Accept clients again, even if the operator cancelled the drain before the last client had
                 // disconnected.
                 if self.member.broker.sockets.is_draining() {
                     self.member.broker.drainer.resume_serving();
                     self.leaving.send_replace(false);
                 }
+
                 let registered = tokio::select! {
                     biased;
                     () = desired_state::wait_for_pause_state(&self.member.replication, true) => continue,
                     () = groups.until_write_fault() => continue,
                     registered = self.register(&quit) => registered,
                 };
+
                 let incarnation = match registered {
                     Ok(Some(incarnation)) => incarnation,
                     Ok(None) => break,
                     Err(error) => return Err(error),
                 };
+
                 served = true;
                 let owner = Owner { node: groups.me(), incarnation };
                 tracing::info!(%incarnation, "serving term started");
+
                 let end = self.run_term(owner, listeners, &mut unopened, &quit, &stop).await;
                 self.member.quota.revoke();
                 self.member.is_serving.store(false, Ordering::SeqCst);
+
                 if let (LeaseEnd::Expired, Some(why)) = (&end, self.member.listen_error.lock().clone()) {
                     if unopened >= LISTEN_ATTEMPTS_MAX {
                         return Err(ServeError::Listen(why));
                     }
                     continue;
                 }
+
                 if Mutant::NeverRegistersAgain.is_on() {
                     break;
                 }
+
                 match end {
                     LeaseEnd::Stopped if quit.is_cancelled() => break,
                     LeaseEnd::Stopped => {
@@ -170,17 +179,21 @@ impl<'a> ServingLoop<'a> {
                     }
                 }
             }
+
             Ok(())
         };
+
         tokio::select! {
             biased;
             served = serving => result = served,
             () = leaving => {}
         }
+
         listeners.shutdown().await;
         if result.is_ok() && !stop.is_cancelled() && !served && desired_state::has_departed(&self.member.replication) {
             return Err(ServeError::Rejected(RejoinRejection::Departed));
         }
+
         if result.is_ok() && !stop.is_cancelled() {
             // Keep the replicas running until they have moved to other nodes.
             tokio::select! {
@@ -196,6 +209,7 @@ impl<'a> ServingLoop<'a> {
                 }
             }
         }
+
         result
     }
 
@@ -220,6 +234,7 @@ impl<'a> ServingLoop<'a> {
                 () = stop.cancelled() => return Ok(None),
                 outcome = self.member.replication.cluster().propose_change(&change, REGISTER_TIMEOUT) => outcome,
             };
+
             match outcome {
                 Ok(ClusterOutcome::Registered { incarnation }) => return Ok(Some(incarnation)),
                 Ok(ClusterOutcome::Refused(ClusterRefusal::UnknownMember { .. })) => {
@@ -239,6 +254,7 @@ impl<'a> ServingLoop<'a> {
                         () = stop.cancelled() => return Ok(None),
                         introduced = self.others.wait_until_accepted() => introduced.map_err(ServeError::Rejected)?,
                     }
+
                     let retired =
                         desired_state::wait_until_retired(&self.member.replication, Owner { node, incarnation });
                     let _ = tokio::time::timeout(PREDECESSOR_RETIRE_TIMEOUT, retired).await;
@@ -253,6 +269,7 @@ impl<'a> ServingLoop<'a> {
                 }
                 Err(error) => tracing::debug!(%error, "registration not committed yet"),
             }
+
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(None),
@@ -283,6 +300,7 @@ impl<'a> ServingLoop<'a> {
         self.member.replication.presence().start_serving(owner);
         self.member.replication.retained().start_serving(owner);
         self.member.replication.inboxes().start_serving(owner);
+
         let (held, mut first) = watch::channel(false);
         let end_lease = CancellationToken::new();
         let renewal = LeaseRenewal {
@@ -294,6 +312,7 @@ impl<'a> ServingLoop<'a> {
             configured_terms: self.member.config.lease,
             process: self.member.config.process,
         };
+
         let lease = async {
             tokio::select! {
                 biased;
@@ -305,15 +324,18 @@ impl<'a> ServingLoop<'a> {
             }
         };
         tokio::pin!(lease);
+
         let ready = async {
             let _ = first.wait_for(|held| *held).await;
             self.others.wait_for_routes(owner.incarnation).await;
             self.member.events.wait_until_started().await;
             crate::events::feed_reader::wait_for_replicas(&self.member.replication).await;
+
             if let Some(caught_up) = self.member.replication.inbox_routes().pending() {
                 let _ = tokio::time::timeout(INBOX_ROUTES_TIMEOUT, caught_up).await;
             }
         };
+
         let end = tokio::select! {
             biased;
             end = &mut lease => Some(end),
@@ -324,18 +346,22 @@ impl<'a> ServingLoop<'a> {
             self.end_term(owner).await;
             return end;
         }
+
         self.member.broker.wills.start_standby(owner.incarnation);
         let opened = listeners.open().await;
         *unopened = if opened.is_ok() { 0 } else { *unopened + 1 };
         *self.member.listen_error.lock() = opened.clone().err();
+
         if let Err(error) = opened {
             tracing::error!(%error, "failed to open the mqtt listeners; retrying in a new serving term");
             self.end_term(owner).await;
             tokio::time::sleep(LISTEN_RETRY_DELAY).await;
             return LeaseEnd::Expired;
         }
+
         self.member.is_serving.store(true, Ordering::SeqCst);
         tracing::info!("ready: serving clients");
+
         let reconciling = reconcile::run(
             Arc::clone(&self.member.replication),
             Arc::clone(&self.member.broker),
@@ -343,6 +369,7 @@ impl<'a> ServingLoop<'a> {
             Duration::from_millis(self.member.gate.terms().lease_ms()),
             Arc::clone(&self.member.feed_health),
         );
+
         // The lease is renewed during a drain too, because the remaining clients are still served.
         let (end, drain) = tokio::select! {
             biased;
@@ -350,6 +377,7 @@ impl<'a> ServingLoop<'a> {
             drain = self.serve_and_move_clients(owner, listeners, quit, stop) => (LeaseEnd::Stopped, Some(drain)),
             () = reconciling => (LeaseEnd::Expired, None),
         };
+
         self.member.is_serving.store(false, Ordering::SeqCst);
         if let Some(drain) = drain {
             let mut finishing = std::pin::pin!(self.finish_drain(owner, drain));
@@ -366,6 +394,7 @@ impl<'a> ServingLoop<'a> {
                 tracing::warn!("some sockets are still closing");
             }
         }
+
         self.end_term(owner).await;
         end
     }
@@ -382,19 +411,23 @@ impl<'a> ServingLoop<'a> {
             self.serve_until_drained(owner.incarnation, listeners, quit).await;
             self.leaving.send_replace(true);
             self.member.is_serving.store(false, Ordering::SeqCst);
+
             if stop.is_cancelled() {
                 self.member.replication.fleets().record_stopping();
             }
+
             let mut drain = self.begin_drain(listeners).await;
             let is_undone = tokio::select! {
                 biased;
                 () = drain.move_clients(|| self.pacing_limit(stop)) => false,
                 () = self.wait_for_undo(quit) => true,
             };
+
             // If the listeners fail to open, the next term retries and reports the error.
             if !is_undone || listeners.open().await.is_err() {
                 return drain;
             }
+
             drain.cancel().await;
             self.leaving.send_replace(false);
             self.member.is_serving.store(true, Ordering::SeqCst);
@@ -446,6 +479,7 @@ impl<'a> ServingLoop<'a> {
             false if PauseReason::current(replication) == Some(PauseReason::Drained) => CloseReason::Drained,
             false => CloseReason::Shutdown,
         };
+
         listeners.close().await;
         let groups = replication.groups();
         self.member.broker.drainer.begin(reason, server_reference(groups, &serving_peers(groups)))
@@ -476,7 +510,9 @@ impl<'a> ServingLoop<'a> {
                 "the drain did not finish in time; retiring the incarnation ends the remaining claims"
             );
         }
+
         self.member.broker.wills.stop_standby(owner.incarnation).await;
+
         // Wait until the queued inbox operations are committed. Once the incarnation is retired, the inbox groups would
         // reject the clients' last acknowledgements.
         let replication = &self.member.replication;
@@ -485,9 +521,11 @@ impl<'a> ServingLoop<'a> {
         if retained.is_err() {
             tracing::warn!("a partition did not respond in time; unacknowledged messages may not be retained");
         }
+
         if !is_idle {
             tracing::warn!("an inbox group did not respond in time; its clients may receive duplicate messages");
         }
+
         self.member.gate.end(owner.incarnation);
         self.member.replication.inbox_routes().stop_serving();
         self.member.quota.revoke();

@@ -164,15 +164,19 @@ impl MeshConfig {
         if self.cluster_name.is_empty() {
             return Err(ConfigError::NoClusterName);
         }
+
         if self.cluster_name.len() > CLUSTER_NAME_BYTES_MAX {
             return Err(ConfigError::ClusterNameTooLong);
         }
+
         if self.secret.iter().chain(&self.accepted_secrets).any(String::is_empty) {
             return Err(ConfigError::EmptySecret);
         }
+
         if self.call_queue_max == 0 || self.call_queue_max > CALL_QUEUE_MAX_MAX {
             return Err(ConfigError::QueueSize(self.call_queue_max));
         }
+
         let listen = self.listen.address()?;
         for address in self.seeds.iter().chain([&self.advertise]) {
             let (host, _) = split_address(address)?;
@@ -180,9 +184,11 @@ impl MeshConfig {
                 return Err(ConfigError::Unprotected { address: address.clone() });
             }
         }
+
         if !self.is_protected() && !is_loopback(listen.ip()) {
             return Err(ConfigError::Unprotected { address: listen.to_string() });
         }
+
         Ok(())
     }
 }
@@ -197,6 +203,7 @@ pub(crate) fn split_address(address: &str) -> Result<(&str, u16), ConfigError> {
         None if host.contains(':') => return Err(bad()),
         None => host,
     };
+
     if host.is_empty() { Err(bad()) } else { Ok((host, port)) }
 }
 
@@ -233,21 +240,27 @@ mod tests {
     fn without_secret_or_tls_every_address_must_be_loopback() {
         assert_eq!(config("127.0.0.1:0", "localhost:7400").validate(), Ok(()));
         assert_eq!(config("[::1]:0", "[::1]:7400").validate(), Ok(()));
+
         let mut open = vec![
             config("0.0.0.0:0", "127.0.0.1:7400"),
             config("127.0.0.1:0", "n1.example:7400"),
             config("127.0.0.1:0", "10.0.0.1:7400"),
         ];
+
         let mut seeds = config("127.0.0.1:0", "127.0.0.1:7400");
         seeds.seeds = vec!["127.0.0.1:7401".to_owned(), "n2:7400".to_owned()];
         open.push(seeds);
+
         for mut config in open {
             let refusal = config.validate().unwrap_err();
             assert!(matches!(refusal, ConfigError::Unprotected { .. }), "{refusal}");
+
             let text = refusal.to_string();
             assert!(text.contains("`secret` in [cluster]") && text.contains("[cluster.tls]"), "{text}");
+
             config.secret = Some("change-me".to_owned());
             assert_eq!(config.validate(), Ok(()));
+
             config.secret = None;
             config.tls = Some(MeshTls { ca: Vec::new(), cert: Vec::new(), key: Vec::new() });
             assert_eq!(config.validate(), Ok(()));
@@ -259,11 +272,14 @@ mod tests {
         let mut c = config("127.0.0.1:0", "127.0.0.1:7400");
         c.cluster_name = String::new();
         assert_eq!(c.validate(), Err(ConfigError::NoClusterName));
+
         c.cluster_name = "n".repeat(256);
         assert_eq!(c.validate(), Err(ConfigError::ClusterNameTooLong));
+
         c.cluster_name = "lab".to_owned();
         c.secret = Some(String::new());
         assert_eq!(c.validate(), Err(ConfigError::EmptySecret));
+
         c.secret = None;
         c.call_queue_max = 0;
         assert_eq!(c.validate(), Err(ConfigError::QueueSize(0)));

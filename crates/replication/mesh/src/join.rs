@@ -16,6 +16,7 @@ pub(crate) async fn send_request(dialled: AuthenticatedChannel, request: Bytes) 
         .max_decoding_message_size(HELLO_REPLY_BYTES_MAX)
         .max_encoding_message_size(HELLO_REQUEST_BYTES_MAX);
     let answer = client.join(JoinRequest { request }).await;
+
     // After an RPC error it is unknown whether the peer handled the request. Retrying is safe.
     let answer = answer.map_err(|status| CallError::Unknown(dial::status_text(&status)))?;
     match answer.into_inner().result {
@@ -31,6 +32,7 @@ pub(crate) async fn handle_request(local: &LocalNode, request: JoinRequest) -> R
         sentence.truncate(sentence.floor_char_boundary(REFUSAL_BYTES_MAX));
         JoinReply { result: Some(join_reply::Result::Refused(sentence)) }
     };
+
     match local.handler.join(request.request).await {
         Ok(payload) if payload.len() > HELLO_BYTES_MAX => {
             tracing::error!(bytes = payload.len(), "the join response is too large to send");

@@ -71,6 +71,7 @@ impl Mesh {
         if tokio::runtime::Handle::try_current().is_err() {
             return Err(MeshError::NoRuntime);
         }
+
         let listener = bind(config.listen)?;
         let failed = |source| MeshError::Listen { address: "the bound listener".to_owned(), source };
         let address = listener.local_addr().map_err(failed)?;
@@ -84,6 +85,7 @@ impl Mesh {
             handler,
             hello,
         })));
+
         let server = listen::server(&links.local).map_err(|e| MeshError::Tls(dial::format_error_chain(&e)))?;
         links.local.tasks.spawn(listen::run(Arc::clone(&links), listener, server, config.connections_max));
         links.local.tasks.spawn(choice::run(Arc::clone(&links)));
@@ -245,6 +247,7 @@ impl Mesh {
         let Some(peer) = self.links.peers.get(to) else {
             return Err(CallError::Unreachable(format!("node {to} is not a peer of this node")));
         };
+
         let snapshot = OutgoingSnapshot { to, address: peer.address(), group, head, data: data.into() };
         let sending = snapshot::send(&self.links.local, snapshot, deadline.min(CALL_DEADLINE_MAX));
         match self.links.local.shutdown.run_until_cancelled(sending).await {
@@ -341,6 +344,7 @@ fn bind(listen: Listen) -> Result<tokio::net::TcpListener, MeshError> {
         Listen::Address(address) => (address.to_string(), TcpListener::bind(address)),
         Listen::Bound(listener) => ("the bound listener".to_owned(), Ok(listener)),
     };
+
     listener
         .and_then(|listener| {
             listener.set_nonblocking(true)?;

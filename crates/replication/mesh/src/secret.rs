@@ -66,6 +66,7 @@ impl Secret {
         add_field(&mut mac, &PROTOCOL_VERSION.to_be_bytes());
         add_field(&mut mac, claim.cluster_name.as_bytes());
         add_field(&mut mac, claim.cluster_id.as_bytes());
+
         add_field(&mut mac, &claim.node.to_be_bytes());
         add_field(&mut mac, &claim.target.to_be_bytes());
         add_field(&mut mac, &claim.nonce);
@@ -122,6 +123,7 @@ mod tests {
         let secret = Secret::new("change-me");
         let mut good = claim();
         good.proof = secret.prove_claim(&good, b"challenge").into();
+
         let changes: [fn(&mut Claim); 7] = [
             |c| c.cluster_name = "lax".to_owned(),
             |c| c.cluster_id = "c2".to_owned(),
@@ -134,6 +136,7 @@ mod tests {
                 c.cluster_id = "1".to_owned();
             },
         ];
+
         for change in changes {
             let mut changed = good.clone();
             change(&mut changed);
@@ -148,17 +151,20 @@ mod tests {
         let mut good = welcome();
         good.proof = secret.prove_welcome(&claim, b"challenge", &good).into();
         assert!(secret.is_welcome_valid(&claim, b"challenge", &good));
+
         let changes: [fn(&mut Welcome); 4] = [
             |w| w.node = 3,
             |w| w.cluster_id = "c2".to_owned(),
             |w| w.hello = b"hellp".to_vec().into(),
             |w| w.proof = Default::default(),
         ];
+
         for change in changes {
             let mut changed = good.clone();
             change(&mut changed);
             assert!(!secret.is_welcome_valid(&claim, b"challenge", &changed), "{changed:?}");
         }
+
         let mut reflected = good.clone();
         reflected.proof = secret.prove_claim(&claim, b"challenge").into();
         assert!(!secret.is_welcome_valid(&claim, b"challenge", &reflected));

@@ -43,10 +43,12 @@ pub(crate) async fn send(
             head.len()
         )));
     }
+
     let until = tokio::time::Instant::now() + deadline;
     let dialling = tokio::time::timeout(DIAL_TIMEOUT.min(deadline), dial::dial(local, &address, Some(to))).await;
     let dialled = dialling.map_err(|_| CallError::Unreachable(format!("connecting to {address} timed out")))??;
     let mut client = MeshClient::new(dialled.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+
     let size = data.len() as u64;
     let head = SnapshotHead { version: PROTOCOL_VERSION, group, head, data_bytes: size };
     let pieces = futures_util::stream::iter(chunks(head, data));
@@ -55,6 +57,7 @@ pub(crate) async fn send(
         Ok(Err(status)) => return Err(CallError::Unknown(dial::status_text(&status))),
         Err(_) => return Err(CallError::Unknown(format!("timed out after {} ms", deadline.as_millis()))),
     };
+
     match answer.result {
         Some(snapshot_reply::Result::Payload(payload)) => {
             local.metrics.snapshot_sent.increment(size);
@@ -72,9 +75,11 @@ fn chunks(head: SnapshotHead, mut data: Bytes) -> impl Iterator<Item = SnapshotC
         if let Some(head) = head.take() {
             return Some(SnapshotChunk { part: Some(snapshot_chunk::Part::Head(head)) });
         }
+
         if data.is_empty() {
             return None;
         }
+
         let piece = data.split_to(data.len().min(SNAPSHOT_CHUNK_BYTES_MAX));
         Some(SnapshotChunk { part: Some(snapshot_chunk::Part::Data(piece)) })
     })
@@ -91,16 +96,19 @@ pub(crate) async fn receive(
         local.metrics.snapshots_full.increment(1);
         return refused("this node is already receiving the maximum number of snapshots".to_owned());
     };
+
     let Some(snapshot_chunk::Part::Head(head)) = read_chunk(&mut stream).await? else {
         return Err(Status::invalid_argument("the snapshot stream does not start with a header"));
     };
     if head.version != PROTOCOL_VERSION {
         return refused(version_mismatch_message(head.version));
     }
+
     let size = usize::try_from(head.data_bytes).unwrap_or(usize::MAX);
     if size > SNAPSHOT_BYTES_MAX || head.head.len() > SNAPSHOT_HEAD_BYTES_MAX {
         return refused(format!("a snapshot of {size} bytes exceeds this node's limit ({SNAPSHOT_BYTES_MAX})"));
     }
+
     let mut data = Vec::with_capacity(size.min(SNAPSHOT_INITIAL_BUFFER_BYTES));
     while data.len() < size {
         let Some(snapshot_chunk::Part::Data(piece)) = read_chunk(&mut stream).await? else {
@@ -109,11 +117,14 @@ pub(crate) async fn receive(
         if piece.is_empty() || piece.len() > SNAPSHOT_CHUNK_BYTES_MAX || data.len() + piece.len() > size {
             return Err(Status::invalid_argument("a snapshot chunk has an invalid size"));
         }
+
         data.extend_from_slice(&piece);
     }
+
     if read_chunk(&mut stream).await?.is_some() {
         return Err(Status::invalid_argument("the snapshot is larger than its announced size"));
     }
+
     local.metrics.snapshot_received.increment(head.data_bytes);
     match install(local, Arc::clone(&local.handler), room, (from, head.group, head.head, Bytes::from(data))).await? {
         Ok(payload) => Ok(SnapshotReply { result: Some(snapshot_reply::Result::Payload(payload)) }),
@@ -140,6 +151,7 @@ async fn install(
         let _room = room;
         runtime.block_on(given_up.run_until_cancelled(handler.install_snapshot(from, group, head, data)))
     });
+
     match installing.await {
         Ok(Some(answer)) => Ok(answer),
         Ok(None) => Err(Status::unavailable("this node's mesh has shut down")),

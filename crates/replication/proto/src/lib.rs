@@ -96,10 +96,12 @@ mod tests {
             (93, Kind::NodeSettings),
             (94, Kind::LoginVerifiers),
         ];
+
         for (number, kind) in known {
             assert_eq!(kind.number(), number);
             assert_eq!(Kind::from_number(number), Some(kind));
         }
+
         assert_eq!(Kind::from_number(0), None);
         assert_eq!(Kind::from_number(15), None);
         assert_eq!(Kind::from_number(u32::MAX), None);

@@ -26,6 +26,7 @@ fn format_1_large_query_encoding_is_stable() {
         online: Some(true),
         since: Some(ClusterTime(70_000)),
     };
+
     let from = Some(PageCursor { after: "dev1".to_owned(), and_all_it_begins: true });
     let looks = [
         ("a batch", PartitionQuery::Statuses(vec![client("a"), client("b")])),
@@ -34,6 +35,7 @@ fn format_1_large_query_encoding_is_stable() {
         ("a first page of all", PartitionQuery::Page { filter: ClientFilter::default(), from: None, limit: 100 }),
     ];
     hold("presence-look", &looks);
+
     let online = ClientSummary {
         client_id: client("a"),
         epoch: Epoch(70_000),
@@ -44,12 +46,14 @@ fn format_1_large_query_encoding_is_stable() {
         protocol: Protocol::V5,
         keep_alive_s: 60,
     };
+
     let offline = ClientSummary { node: None, ended: Some(DisconnectReason::NodeLost), ..online.clone() };
     let seen = |result| PartitionResponse { index: LogIndex(70_000), result };
     let statuses = vec![
         BatchStatusEntry { online: true, epoch: Some(Epoch(70_000)), node: Some(NodeId(300)) },
         BatchStatusEntry { online: false, epoch: None, node: None },
     ];
+
     let page = ClientPage { clients: vec![online.clone(), offline], next: Some(client("b")) };
     let answers = [
         ("of a batch", seen(PartitionQueryResult::Statuses(statuses))),
@@ -70,6 +74,7 @@ fn will_query_encoding_is_stable() {
         retain: true,
         properties: MessageProperties::default(),
     };
+
     let will = PendingWill { will: Will { message, delay_s: 300 }, due: Some(ClusterTime(70_000)) };
     let seen = |result| payload::encode(&PartitionResponse { index: LogIndex(70_000), result }).unwrap();
     let present = [
@@ -77,6 +82,7 @@ fn will_query_encoding_is_stable() {
         ("one that waits", seen(PartitionQueryResult::Will(Some(will)))),
         ("none", seen(PartitionQueryResult::Will(None))),
     ];
+
     for ((result, present), stored) in present.iter().zip(stored_in(2, "presence-will", &present)) {
         assert_eq!(hex(present), hex(&stored), "{result} is written in another way");
     }
@@ -91,6 +97,7 @@ fn the_query_for_last_transitions_and_its_result_keep_their_bytes() {
         let found = LastTransitions { clients: vec![(client(), None)], is_complete: true, feed_end };
         (PartitionQuery::LastTransitions(selection), PartitionQueryResult::LastTransitions(found))
     };
+
     let listed = exchange(ClientSelection::Listed(vec![client()]));
     let after = exchange(ClientSelection::After(Some(client())));
     hold_in(8, "last-transitions", &[("listed clients", listed), ("after a client", after)]);

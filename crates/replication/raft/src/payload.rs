@@ -153,6 +153,7 @@ pub fn decode_body_with_tails<T: DeserializeOwned, U: DeserializeOwned, V: Deser
     if rest.is_empty() {
         return Ok((value, None, None));
     }
+
     let (first, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
     let second = if rest.is_empty() { None } else { Some(postcard::from_bytes(rest).map_err(malformed)?) };
     Ok((value, Some(first), second))
@@ -178,17 +179,20 @@ mod tests {
         let value = 7u32;
         let tail = "later".to_owned();
         let with = encode_with_tail(&value, Some(&tail)).unwrap_or_default();
+
         let without = encode_with_tail::<_, String>(&value, None).unwrap_or_default();
         assert_eq!(Ok(&without), encode(&value).as_ref());
         assert_eq!(decode_with_tail::<u32, String>(&with), Ok((value, Some(tail.clone()))));
         assert_eq!(decode_with_tail::<u32, String>(&without), Ok((value, None)));
         assert!(matches!(decode_with_tail::<u32, String>(&with[..with.len() - 1]), Err(PayloadError::Malformed(_))));
+
         let empty = String::new();
         for (first, second) in [(&tail, Some(3u8)), (&empty, Some(3)), (&tail, None), (&empty, None)] {
             let bytes = encode_with_tails(2, &value, (!first.is_empty(), first), second.as_ref()).unwrap_or_default();
             let there = (second.is_some() || !first.is_empty()).then(|| first.clone());
             assert_eq!(decode_body_with_tails::<u32, String, u8>(&bytes[1..]), Ok((value, there, second)));
         }
+
         assert_eq!(
             decode_with_tail::<u32, String>(&[9, 1]),
             Err(PayloadError::UnsupportedVersion { found: 9, known: 1 })

@@ -76,13 +76,16 @@ impl Replication {
         Box::pin(async move {
             let groups = Groups::start(me, topology, &*store, mesh, connections, config).await?;
             groups.refresh_restore_flag();
+
             let metrics = Metrics::new();
             let tasks = TaskTracker::new();
             let stop = CancellationToken::new();
             let (check, run) = TermCheck::new(Arc::clone(&groups));
             tasks.spawn(run_until_stopped(stop.clone(), run));
+
             let (inbox_check, run) = TermCheck::new(Arc::clone(&groups));
             tasks.spawn(run_until_stopped(stop.clone(), run));
+
             let read_points = Arc::new(ReadPoints::new(Arc::clone(&groups), check, inbox_check));
             let reader = Arc::new(Reader::new(
                 Arc::clone(&groups),
@@ -91,40 +94,48 @@ impl Replication {
                 stop.clone(),
                 metrics.clone(),
             ));
+
             tasks.spawn(run_until_stopped(stop.clone(), snapshot_policy::run(groups.cluster(), groups.config())));
             tasks.spawn(maintenance::watch_cluster_group(Arc::clone(&groups), stop.clone()));
             tasks.spawn(run_until_stopped(stop.clone(), heartbeats::run(Arc::clone(&groups))));
             tasks.spawn(run_until_stopped(stop.clone(), leadership::check_quorums(Arc::clone(&groups))));
             tasks.spawn(run_until_stopped(stop.clone(), disk_watch::run(Arc::clone(&groups), Arc::clone(&store))));
             tasks.spawn(run_until_stopped(stop.clone(), Arc::clone(&groups.clocks).run_save_loop()));
+
             let eraser = ReplicaEraser::new(&groups, &store, &read_points, |group| group.as_partition().is_some());
             let hosting =
                 Arc::new(PartitionHosting { groups: Arc::clone(&groups), store: Arc::clone(&store), eraser, metrics });
             for partition in partitions_to_open(&groups, store.known_groups()) {
                 hosting.open(partition).await?;
             }
+
             tasks.spawn(Arc::clone(&hosting).follow(stop.clone()));
             let eraser = ReplicaEraser::new(&groups, &store, &read_points, |group| group.as_inbox_group().is_some());
             tasks.spawn(inbox_groups::follow(Arc::clone(&groups), store, eraser, stop.clone()));
             tasks.spawn(run_until_stopped(stop.clone(), inbox_groups::monitor(Arc::clone(&groups))));
+
             let presence = Arc::new(PresenceClient::new(Arc::clone(&groups), Arc::clone(&reader)));
             let retained = Arc::new(RetainedClient::new(Arc::clone(&groups), Arc::clone(&reader)));
             let identities = Arc::new(IdentityClient::new(Arc::clone(&groups), Arc::clone(&reader)));
             let inboxes = Arc::new(InboxClient::new(Arc::clone(&groups), &read_points));
+
             let cluster = Arc::new(ClusterClient::new(Arc::clone(&groups)));
             tasks.spawn(run_until_stopped(
                 stop.clone(),
                 format_adoption::run(Arc::clone(&groups), Arc::clone(&cluster)),
             ));
+
             let state_reads =
                 Arc::new(GroupStateReader::new(Arc::clone(&groups), Arc::clone(&read_points), Arc::clone(&reader)));
             let fleets = Arc::new(FleetClient::new(Arc::clone(&groups), Arc::clone(&reader), Arc::clone(&state_reads)));
             tasks.spawn(run_until_stopped(stop.clone(), fleet_leader::run(Arc::clone(&fleets))));
+
             let restore = RestoreClient::new(Arc::clone(&groups));
             let queries = Arc::new(Queries::new(Arc::clone(&groups), Arc::clone(&reader), stop.clone()));
             let reads = PresenceReads { groups: Arc::clone(&groups), reader: Arc::clone(&reader) };
             let (feeds, confirming) = Feeds::new(Arc::clone(&groups), reads, stop.clone());
             tasks.spawn(run_until_stopped(stop.clone(), confirming));
+
             let feeds = Arc::new(feeds);
             let inbox_routes = Arc::new(InboxRoutes::new(Arc::clone(&groups), Arc::clone(&read_points)));
             Ok(Arc::new(Replication {
@@ -286,6 +297,7 @@ impl Replication {
             self.inboxes.stop_serving().await;
             self.stop.cancel();
             self.tasks.close();
+
             self.tasks.wait().await;
             inbox_groups::close_all(&self.groups).await;
             self.hosting.close_all().await;

@@ -23,6 +23,7 @@ fn format_1_cluster_log_replay_is_stable() {
         let at = ClusterTime(at);
         normal(payload::encode(&ClusterCommand { at, change }).unwrap())
     };
+
     let user = User { username: "dev".to_owned(), password_hash: "$argon2id$".to_owned(), role: Role::Viewer };
     let form = ClusterChange::Form(Box::new(founding()));
     let log = [
@@ -32,6 +33,7 @@ fn format_1_cluster_log_replay_is_stable() {
         ("another leader begins", Entry::new(log_id(3, 4), EntryPayload::Blank)),
         ("a user", Entry::new(log_id(3, 5), command(2000, ClusterChange::PutUser(user)))),
     ];
+
     let versions = (FORMAT_VERSION, CLUSTER_FORMAT_VERSION, CLUSTER_FORMAT_VERSION);
     apply_log("cluster", ClusterState::default(), versions, &log);
 }
@@ -44,20 +46,24 @@ fn a_managed_change_uses_format_2_and_its_state_round_trips() {
     let change = ClusterChange::Manage(Box::new(managed));
     let command =
         payload::encode_as(change.format_version(), &ClusterCommand { at: ClusterTime(2000), change }).unwrap();
+
     let mut state = ClusterState::default();
     let form = ClusterCommand { at: ClusterTime(1000), change: ClusterChange::Form(Box::new(founding())) };
     ReplicatedState::apply(&mut state, LogIndex(1), form);
     assert_eq!(ReplicatedState::encode(&state).unwrap()[0], 1, "nothing in it yet that format 1 cannot say");
+
     let refused = |state: &mut ClusterState, at| {
         let read = ClusterState::decode_command(&command).unwrap();
         ClusterState::encode_outcome(&ReplicatedState::apply(state, LogIndex(at), read)).unwrap()
     };
     assert_eq!(refused(&mut state, 2)[0], 1);
+
     let snapshot = ReplicatedState::encode(&state).unwrap();
     let written = [("a command", command.clone()), ("the state after it", snapshot.clone())];
     for ((what, present), bytes) in written.iter().zip(stored_in(2, "cluster-managed", &written)) {
         assert_eq!((hex(present), present[0]), (hex(&bytes), 2), "{what} is written in another way");
     }
+
     assert_eq!(<ClusterState as ReplicatedState>::decode(&snapshot).unwrap(), state);
     assert_eq!(state.access().block_rules().len(), 1);
 }
@@ -73,17 +79,21 @@ fn format_5_stores_the_real_time_offset_without_early_expiry() {
         assert_eq!(<ClusterState as ReplicatedState>::decode(&snapshot).unwrap(), state);
         (snapshot, bytes, state.access().block_rules().len())
     };
+
     let change = ManagedChange::PutBlockRule(Box::new(block_rule()));
     let managed = ManagedRequest { by: Actor::default(), request: 7, only_if: Condition::Absent, change };
     apply(1000, ClusterChange::Form(Box::new(founding())));
     assert_eq!(apply(2000, ClusterChange::Manage(Box::new(managed))).2, 1);
+
     // The leader's clock is wrong for a while.
     let (snapshot, command, rules) = apply(3000, ClusterChange::RealTime { ahead_ms: 3_600_000 });
     assert_eq!(rules, 1);
+
     let written = [("real time is noted", command), ("the state of the cluster group with it", snapshot)];
     for ((what, present), bytes) in written.iter().zip(stored_in(5, "cluster-real-time", &written)) {
         assert_eq!((hex(present), present[0]), (hex(&bytes), 5), "{what} is written in another way");
     }
+
     assert_eq!(apply(4000, ClusterChange::RealTime { ahead_ms: -2000 }).2, 1);
     assert_eq!(apply(10_000, ClusterChange::RealTime { ahead_ms: -2001 }).2, 1, "by cluster time it has expired");
     assert_eq!(apply(11_002, ClusterChange::RealTime { ahead_ms: -2000 }).2, 0);
@@ -100,15 +110,18 @@ fn the_cluster_snapshot_includes_restore_progress() {
         assert_eq!(<ClusterState as ReplicatedState>::decode(&snapshot).unwrap(), state);
         (snapshot[0], state.is_restoring())
     };
+
     let backup = BackupId([7; 16]);
     let by = Actor::default();
     let user = User { username: "dev".to_owned(), password_hash: "$argon2id$".to_owned(), role: Role::Admin };
     let step = |step| ClusterChange::Restore(Box::new(step));
     assert_eq!(apply(1, ClusterChange::Form(Box::new(founding()))), (1, false));
     assert_eq!(apply(2, step(RestoreStep::Begin { backup, partitions: 1, by, attempt: 1 })), (3, true));
+
     let items = vec![RestoredItem::User(user)];
     assert_eq!(apply(3, step(RestoreStep::Accounts { backup, number: 0, items })), (3, true));
     assert_eq!(apply(4, step(RestoreStep::Complete { backup, accounts: 1 })), (3, false));
+
     let outcome = ClusterOutcome::Restoring { next: 1 };
     assert_eq!(ClusterState::encode_outcome(&outcome).unwrap()[0], 3);
 }
@@ -121,6 +134,7 @@ fn inbox_groups_come_with_the_snapshot_of_the_cluster_group_in_format_6() {
     for (index, change) in (1..).zip(changes) {
         ReplicatedState::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
     }
+
     let snapshot = ReplicatedState::encode(&state).unwrap();
     let stored = stored_in(6, "cluster-inboxes", &[("the state with inbox groups", snapshot.clone())]);
     assert_eq!((hex(&snapshot), snapshot[0]), (hex(&stored[0]), 6), "it is written in another way");
@@ -136,9 +150,11 @@ fn the_snapshot_of_the_cluster_group_ends_in_sections_in_format_7() {
         ClusterChange::FoundInboxes { asked: asked.clone() },
         ClusterChange::AdoptFormat { version: 7, asked },
     ];
+
     for (index, change) in (1..).zip(changes) {
         ReplicatedState::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
     }
+
     let snapshot = ReplicatedState::encode(&state).unwrap();
     let stored = stored_in(7, "cluster-sections", &[("the state with an adopted format", snapshot.clone())]);
     assert_eq!((hex(&snapshot), snapshot[0]), (hex(&stored[0]), 7), "it is written in another way");
@@ -153,6 +169,7 @@ fn deletions_of_users_are_stored_only_after_format_7_is_adopted() {
         let user = User { username: name.to_owned(), password_hash: "$argon2id$".to_owned(), role: Role::Client };
         [ClusterChange::PutUser(user), ClusterChange::DeleteUser { username: name.to_owned() }]
     };
+
     let changes = [ClusterChange::Form(Box::new(founding())), ClusterChange::FoundInboxes { asked: asked.clone() }]
         .into_iter()
         .chain(put_and_delete("before"))
@@ -161,8 +178,10 @@ fn deletions_of_users_are_stored_only_after_format_7_is_adopted() {
     for (index, change) in (1..).zip(changes) {
         ReplicatedState::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
     }
+
     let deletions = ["before", "after"].map(|name| state.deleted_users().last_deletion(name));
     assert_eq!(deletions, [None, Some(ClusterTime(1000))]);
+
     let snapshot = ReplicatedState::encode(&state).unwrap();
     let stored = stored_in(7, "cluster-deleted-users", &[("the state with a deleted user", snapshot.clone())]);
     assert_eq!(hex(&snapshot), hex(&stored[0]), "it is written in another way");
@@ -187,6 +206,7 @@ fn founding() -> rollcall_cluster::ClusterBootstrap {
         directory: rollcall_cluster::DirectoryId([1; 16]),
         addresses: rollcall_cluster::NodeAddresses::default(),
     };
+
     rollcall_cluster::ClusterBootstrap {
         cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
         name: "main".to_owned(),

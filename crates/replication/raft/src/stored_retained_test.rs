@@ -49,11 +49,13 @@ fn backup_part_encoding_and_replay_are_stable() {
     let retained = RetainedCommand { limits: RetainedLimits::default(), batches: vec![retained_batch(1)] };
     let presence = PartitionCommand { at: ClusterTime(1000), batches: vec![batch()], housekeeping: Vec::new() };
     old.apply(LogIndex(1), PartitionEntry { presence, retained, restore: None, identities: None, fleets: None });
+
     let backup = BackupId([7; 16]);
     let (time, parts, _) =
         partition_parts(backup, &ReplicatedState::encode(&old).unwrap(), Default::default()).unwrap();
     let parts: Vec<RestorePart> = parts.collect();
     assert_eq!((time, parts.len(), parts[1].last), (ClusterTime(1000), 2, true));
+
     let proposal =
         RestoreProposal { min_time: time, fences: vec![(NodeId(1), Incarnation(3))], part: parts[1].clone() };
     let entry = |part: &RestorePart| {
@@ -66,11 +68,13 @@ fn backup_part_encoding_and_replay_are_stable() {
             fleets: None,
         }
     };
+
     let mut new = Partition::new(PartitionId(3), LIMITS);
     let mut apply = |part: &RestorePart| new.apply(LogIndex(1), entry(part)).restore.unwrap();
     let at = |next, done| RestoreOutcome::Progress { next, done };
     assert_eq!(apply(&parts[1]), at(0, false), "too early");
     assert_eq!(apply(&parts[0]), at(1, false));
+
     let other = RestorePart { backup: BackupId([8; 16]), ..parts[0].clone() };
     assert_eq!(apply(&other), at(1, false), "one that has brought nothing gives way");
     assert_eq!(apply(&parts[0]), at(1, false));
@@ -78,6 +82,7 @@ fn backup_part_encoding_and_replay_are_stable() {
     assert_eq!(apply(&parts[1]), at(2, true), "late");
     assert_eq!(apply(&RestorePart { number: 2, ..parts[1].clone() }), at(2, true), "beyond the end");
     assert_eq!(apply(&other), RestoreOutcome::OtherBackup);
+
     let mut used = old.clone();
     let outcome = used.apply(LogIndex(2), entry(&parts[0]));
     assert_eq!((outcome.restore, used.restore_progress), (Some(RestoreOutcome::NotEmpty), None));
@@ -92,11 +97,14 @@ fn backup_part_encoding_and_replay_are_stable() {
         ("the outcome of the entry", Partition::encode_outcome(&outcome).unwrap()),
         ("the state after it", snapshot.clone()),
     ];
+
     for ((what, present), bytes) in written.iter().zip(stored_in(3, "restore", &written)) {
         assert_eq!(hex(present), hex(&bytes), "{what} is written in another way");
     }
+
     // What an earlier program reads it must read whole.
     assert_eq!([1, 3, 4].map(|piece: usize| written[piece].1[0]), [3; 3]);
+
     for version in [2, 3] {
         let stored = stored_in(version, "restore", &written);
         assert_eq!(payload::decode_up_to::<RestoreProposal>(2, &stored[0]), Ok(proposal.clone()));
@@ -129,6 +137,7 @@ fn format_1_retained_message_encoding_and_replay_are_stable() {
         let retained = RetainedCommand { limits, batches: retained };
         normal(PartitionEntry { presence, retained, restore: None, identities: None, fleets: None }.encode().unwrap())
     };
+
     let wide = RetainedLimits { messages: 0, bytes: 70_000 };
     let tight = RetainedLimits { messages: 2, bytes: 0 };
     let more = RetainedBatch { operations: vec![retained_message("a/e", None)], ..retained_batch(2) };
@@ -142,6 +151,7 @@ fn format_1_retained_message_encoding_and_replay_are_stable() {
         ),
         ("one has expired", Entry::new(log_id(3, 5), entry(61_000, vec![batch()], wide, vec![]))),
     ];
+
     apply_log("partition-retained", Partition::new(PartitionId(3), LIMITS), NOW, &log);
 }
 
@@ -153,6 +163,7 @@ fn the_versions_of_topics_are_stored_in_format_8_and_survive_a_snapshot() {
         let message = Message { topic, payload: vec![1], qos: QoS::AtLeastOnce, retain: true, properties };
         RetainedOperation::StoreDelayed(Box::new(message), RetainedVersion { generation: 5, position: 2 })
     };
+
     let operations = vec![
         RetainedOperation::NextGeneration,
         RetainedOperation::AdvanceGeneration(5),
@@ -160,6 +171,7 @@ fn the_versions_of_topics_are_stored_in_format_8_and_survive_a_snapshot() {
         delayed("cleared"),
         delayed("unchanged"),
     ];
+
     let outcomes = round_trip(8, "retained-versions", operations);
     assert_eq!(outcomes[3..], [RetainedOutcome::Outdated, RetainedOutcome::Stored]);
 }
@@ -172,6 +184,7 @@ fn the_order_of_writes_is_stored_in_format_9_and_survives_a_snapshot() {
     let positions = [WritePosition::of_will(Epoch(7)), WritePosition::of_publish(Epoch(7))];
     let mut operations = Vec::from(positions.map(|position| RetainedOperation::ordered(&message, "car", position)));
     operations.push(RetainedOperation::AdvanceWriter(WriterKey::new("car", "b"), positions[0]));
+
     let outcomes = round_trip(9, "retained-write-order", operations);
     assert_eq!(outcomes, [RetainedOutcome::Stored, RetainedOutcome::Outdated, RetainedOutcome::Stored]);
 }
@@ -184,11 +197,13 @@ fn round_trip(format: u8, name: &str, operations: Vec<RetainedOperation>) -> Vec
     let entry = PartitionEntry { presence, retained, restore: None, identities: None, fleets: None };
     let mut state = Partition::new(PartitionId(3), LIMITS);
     let mut outcome = state.apply(LogIndex(1), entry.clone());
+
     let written = [("an entry", entry.encode().unwrap()), ("its state", ReplicatedState::encode(&state).unwrap())];
     let stored = stored_in(format, name, &written);
     assert_eq!((stored[0][0], stored[1][0]), (format, format));
     assert_eq!(Partition::decode_command(&stored[0]).unwrap(), entry);
     assert_eq!(Partition::decode(&stored[1]).unwrap().retained, state.retained);
+
     outcome.retained.remove(0)
 }
 

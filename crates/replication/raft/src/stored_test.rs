@@ -99,8 +99,10 @@ fn format_1_proposal_and_outcome_encoding_is_stable() {
     hold("batch", &[("a batch on its way to a partition's leader", batch())]);
     let claimed = Outcome::Claimed { epoch: Epoch(1), displaced: None };
     hold("outcomes", &[("the outcomes of a batch", vec![claimed, Outcome::NotCurrent])]);
+
     let leave = ClusterChange::Leave { node: NodeId(4) };
     hold("change", &[("a change on its way to the cluster group's leader", leave)]);
+
     let entry = FeedEntry {
         position: FeedPosition { index: LogIndex(70_000), ordinal: 2 },
         at: ClusterTime(1000),
@@ -110,6 +112,7 @@ fn format_1_proposal_and_outcome_encoding_is_stable() {
         transition: Transition::Connected,
         facts: None,
     };
+
     let facts = UnpackedConnectionDetails {
         connected_at: ClusterTime(1000),
         prev_epoch: Some(Epoch(300)),
@@ -120,8 +123,10 @@ fn format_1_proposal_and_outcome_encoding_is_stable() {
         protocol: Protocol::V5,
         clean_start: true,
     };
+
     let full = FeedEntry { facts: Some(facts.into()), ..entry.clone() };
     let what = "an entry of the feed, on its way to a follower";
+
     // A follower that says nothing, and one of either version.
     for (reads, written, read) in [(0, 1, &entry), (1, 1, &entry), (2, 2, &full), (9, 2, &full)] {
         let present = encode_entry(&full, reads).unwrap();
@@ -129,6 +134,7 @@ fn format_1_proposal_and_outcome_encoding_is_stable() {
         assert_eq!(hex(&present), hex(&bytes), "written for a reader of version {reads}");
         assert_eq!(&decode_entry(&bytes).unwrap(), read);
     }
+
     let refusal = decode_entry(&newer(&encode_entry(&full, 2).unwrap())).unwrap_err().to_string();
     assert!(refusal.contains("format version 3 is newer than this program knows (2); upgrade"), "{refusal}");
 }
@@ -149,10 +155,12 @@ pub(crate) fn apply_log<S: ReplicatedState>(
         let Stored::<Entry>(entry) = payload::decode(&bytes).unwrap();
         outcomes.push((*what, replica.apply(&entry, true).unwrap()));
     }
+
     assert_eq!(
         stored(&format!("{name}-log-outcomes"), &outcomes),
         outcomes.iter().map(|o| o.1.clone()).collect::<Vec<_>>()
     );
+
     let (last, membership, bytes) = replica.snapshot(None).unwrap();
     let file = format!("{name}-snapshot");
     let what = [("the state after the log", bytes.clone())];
@@ -185,6 +193,7 @@ fn keep_alive_changes_use_format_2_and_other_operations_format_1() {
     let with = Batch { operations: vec![claim("a"), change], ..batch() };
     let outcomes = vec![Outcome::Claimed { epoch: Epoch(1), displaced: None }, Outcome::Changed];
     assert_eq!((batch().format_version(), with.format_version()), (1, 2));
+
     let command = PartitionCommand { at: ClusterTime(1000), batches: vec![with.clone()], housekeeping: Vec::new() };
     let entry = PartitionEntry {
         presence: command,
@@ -193,6 +202,7 @@ fn keep_alive_changes_use_format_2_and_other_operations_format_1() {
         identities: None,
         fleets: None,
     };
+
     let outcome = PartitionOutcome {
         presence: vec![outcomes.clone()],
         retained: Vec::new(),
@@ -200,19 +210,23 @@ fn keep_alive_changes_use_format_2_and_other_operations_format_1() {
         identities: Vec::new(),
         fleets: None,
     };
+
     let written = [
         ("a batch on its way to a partition's leader", payload::encode_as(2, &with).unwrap()),
         ("an entry of a partition's log", entry.encode().unwrap()),
         ("the outcomes of the entry", Partition::encode_outcome(&outcome).unwrap()),
     ];
+
     let stored = stored_in(2, "keep-alive", &written);
     for ((what, present), bytes) in written.iter().zip(&stored) {
         assert_eq!((hex(present), present[0]), (hex(bytes), 2), "{what} is written in another way");
     }
     assert_eq!(payload::decode_up_to::<Batch>(COMMAND_FORMAT_VERSION, &stored[0]), Ok(with));
+
     let read = Partition::decode_command(&stored[1]).unwrap();
     assert_eq!(read, entry);
     assert_eq!(PartitionOutcome::decode(&stored[2]), Ok(outcome));
+
     let mut partition = Partition::new(PartitionId(3), LIMITS);
     assert_eq!(partition.apply(LogIndex(1), read).presence, [outcomes]);
     assert_eq!(partition.presence.record("a").unwrap().keep_alive_s(), 1200);
@@ -229,16 +243,19 @@ fn guarded_claims_and_feed_limit_changes_use_format_3() {
         let presence = PartitionCommand { at: ClusterTime(1000), batches, housekeeping };
         PartitionEntry { presence, retained: RetainedCommand::default(), restore: None, identities: None, fleets: None }
     };
+
     let entries = [entry(vec![guarded.clone()], Vec::new()), entry(Vec::new(), vec![bound])];
     let written = [
         ("a batch on its way to a partition's leader", payload::encode_as(guarded.format_version(), &guarded).unwrap()),
         ("a client id is claimed", entries[0].encode().unwrap()),
         ("the feed has another bound", entries[1].encode().unwrap()),
     ];
+
     for ((what, present), bytes) in written.iter().zip(stored_in(3, "guarded", &written)) {
         assert_eq!((hex(present), present[0]), (hex(&bytes), 3), "{what} is written in another way");
     }
     assert_eq!(payload::decode_up_to::<Batch>(COMMAND_FORMAT_VERSION, &written[0].1), Ok(guarded));
+
     for (entry, (_, bytes)) in entries.iter().zip(&written[1..]) {
         assert_eq!(Partition::decode_command(bytes).as_ref(), Ok(entry));
     }
@@ -253,25 +270,32 @@ fn the_real_time_offset_is_stored_in_format_5() {
         let presence = PartitionCommand { at: ClusterTime(at), batches, housekeeping };
         PartitionEntry { presence, retained: RetainedCommand::default(), restore: None, identities: None, fleets: None }
     };
+
     let entries = [
         entry(1000, 1, vec![claim("a")], Vec::new()),
         entry(2000, 2, vec![claim("b")], vec![MaintenanceStep::RealTime { ahead_ms: 3_600_000 }]),
     ];
+
     for (index, entry) in (1..).map(LogIndex).zip(&entries) {
         partition.apply(index, entry.clone());
     }
+
     let written = [
         ("real time is noted", entries[1].encode().unwrap()),
         ("the state of a partition with it", ReplicatedState::encode(&partition).unwrap()),
     ];
+
     for ((what, present), bytes) in written.iter().zip(stored_in(5, "real-time", &written)) {
         assert_eq!((hex(present), present[0]), (hex(&bytes), 5), "{what} is written in another way");
     }
     assert_eq!(Partition::decode_command(&written[0].1).as_ref(), Ok(&entries[1]));
+
     let read = <Partition as ReplicatedState>::decode(&written[1].1).unwrap();
     assert_eq!(read, partition);
+
     let since = |id| read.presence.clients().summary(&ClientId::new(id).unwrap()).map(|facts| facts.since);
     assert_eq!((since("a"), since("b")), (Some(ClusterTime(1000)), Some(ClusterTime(3_602_000))));
+
     let feed_entries = read.presence.feed().after(None, 9).unwrap();
     let feed_entries: Vec<_> = feed_entries.iter().map(|entry| entry.in_real_time(read.presence.real_time())).collect();
     let connected_at = |entry: &FeedEntry| entry.facts.as_ref().map(rollcall_presence::ConnectionDetails::connected_at);
@@ -287,11 +311,13 @@ fn the_real_time_offset_is_stored_in_format_5() {
 fn a_client_that_came_back_is_stored_and_reported_in_format_3() {
     let mut partition = Partition::new(PartitionId(3), LIMITS);
     let Operation::Claim(details) = claim("a") else { unreachable!() };
+
     let release = Operation::Release {
         client_id: details.client_id.clone(),
         epoch: Epoch(1),
         reason: DisconnectReason::KeepaliveTimeout,
     };
+
     let mut apply = |index, first, operations| {
         let batches = vec![Batch { owner: BY, first: OperationNumber(first), operations }];
         let presence = PartitionCommand { at: ClusterTime(1000 * index), batches, housekeeping: Vec::new() };
@@ -305,18 +331,22 @@ fn a_client_that_came_back_is_stored_and_reported_in_format_3() {
                 fleets: None,
             },
         );
+
         ReplicatedState::encode(&partition).unwrap()
     };
     assert_eq!(apply(1, 1, vec![Operation::GuardedClaim(details.clone()), release])[0], 2, "nothing new in it yet");
+
     let snapshot = apply(2, 3, vec![Operation::GuardedClaim(details.clone())]);
     let seen = PartitionResponse {
         index: LogIndex(2),
         result: query_state(&partition, &PartitionQuery::Client(details.client_id.clone())),
     };
+
     let ended = Offline { at: ClusterTime(1000), reason: DisconnectReason::KeepaliveTimeout };
     assert!(
         matches!(&seen.result, PartitionQueryResult::Client(Some((facts, Some(end)))) if facts.online() && *end == ended)
     );
+
     let written = [
         ("the state of a partition", snapshot.clone()),
         ("the question for one client", payload::encode(&PartitionQuery::Client(details.client_id.clone())).unwrap()),
@@ -325,6 +355,7 @@ fn a_client_that_came_back_is_stored_and_reported_in_format_3() {
     for ((what, present), bytes) in written.iter().zip(stored_in(3, "client", &written)) {
         assert_eq!(hex(present), hex(&bytes), "{what} is written in another way");
     }
+
     assert_eq!(snapshot[0], 3);
     assert_eq!(<Partition as ReplicatedState>::decode(&snapshot).unwrap(), partition);
 }
@@ -335,6 +366,7 @@ fn format_1_partition_log_replay_is_stable() {
         let at = ClusterTime(at);
         normal(payload::encode(&PartitionCommand { at, batches, housekeeping }).unwrap())
     };
+
     let fence = vec![MaintenanceStep::Fence { node: BY.node, up_to: BY.incarnation }];
     let log = [
         ("the first members", Entry::new(log_id(1, 1), EntryPayload::Membership(joint()))),
@@ -350,6 +382,7 @@ fn format_1_partition_log_replay_is_stable() {
 fn the_sessions_of_a_partition_are_stored_in_format_6() {
     let mut partition = Partition::new(PartitionId(3), LIMITS);
     let Operation::Claim(details) = claim("b") else { unreachable!() };
+
     let operations = vec![claim("a"), Operation::SessionClaim(details)];
     let batches = vec![Batch { owner: BY, first: OperationNumber(1), operations }];
     let presence = PartitionCommand { at: ClusterTime(1000), batches, housekeeping: Vec::new() };
@@ -363,6 +396,7 @@ fn the_sessions_of_a_partition_are_stored_in_format_6() {
             fleets: None,
         },
     );
+
     let written = [("the state of a partition", ReplicatedState::encode(&partition).unwrap())];
     let stored = stored_in(6, "partition-sessions", &written).remove(0);
     assert_eq!((stored[0], hex(&stored)), (6, hex(&written[0].1)));
@@ -385,12 +419,14 @@ fn device_identities_are_stored_in_format_7() {
         secondary_key: KeyUpdate::Initial(DeviceKey::from([2; 32])),
         properties: Some(Box::new([("site".to_owned(), "north".to_owned())])),
     };
+
     let changes = [
         ("a", IdentityChange::Put(update(Precondition::Absent, None))),
         ("a", IdentityChange::Put(update(Precondition::Present, Some(false)))),
         ("b", IdentityChange::Restore(update(Precondition::None, None).resolve(None, 5))),
         ("c", IdentityChange::Delete),
     ];
+
     let changes = changes.map(|(id, change)| (ClientId::new(id).unwrap(), change)).to_vec();
     let batches = vec![Batch { owner: BY, first: OperationNumber(1), operations: vec![claim("a")] }];
     let entry = PartitionEntry {
@@ -400,6 +436,7 @@ fn device_identities_are_stored_in_format_7() {
         identities: Some(IdentityCommand { bytes_max: 1 << 20, changes }),
         fleets: None,
     };
+
     let mut partition = Partition::new(PartitionId(3), LIMITS);
     let outcome = partition.apply(LogIndex(1), entry.clone());
     let written = [
@@ -407,10 +444,12 @@ fn device_identities_are_stored_in_format_7() {
         ("its outcomes", Partition::encode_outcome(&outcome).unwrap()),
         ("the state of the partition", ReplicatedState::encode(&partition).unwrap()),
     ];
+
     let stored = stored_in(7, "partition-identities", &written);
     for ((what, present), bytes) in written.iter().zip(&stored) {
         assert_eq!((hex(present), present[0]), (hex(bytes), 7), "{what} is written in another way");
     }
+
     assert_eq!(Partition::decode_command(&stored[0]), Ok(entry.clone()));
     assert_eq!(PartitionOutcome::decode(&stored[1]), Ok(outcome));
     assert_eq!(<Partition as ReplicatedState>::decode(&stored[2]).unwrap(), partition);

@@ -28,8 +28,10 @@ fn watches_keep_their_bytes_and_survive_a_snapshot() {
         identities: None,
         fleets: None,
     };
+
     let mut state = Partition::new(PartitionId(3), LIMITS);
     state.apply(LogIndex(1), entry.clone());
+
     let written = [("an entry", entry.encode().unwrap()), ("its state", ReplicatedState::encode(&state).unwrap())];
     let stored = stored_in(8, "watches", &written);
     assert_eq!((stored[0][0], stored[1][0]), (8, 8));
@@ -49,6 +51,7 @@ fn a_snapshot_keeps_a_revoked_claim_that_the_feed_has_evicted() {
             .presence
             .apply(LogIndex(node), PartitionCommand { at: ClusterTime(1000), batches, housekeeping: Vec::new() });
     }
+
     let stored = stored_in(8, "revocations", &[("after two takeovers", ReplicatedState::encode(&state).unwrap())]);
     let restored = Partition::decode(&stored[0]).unwrap();
     let owners: Vec<_> = restored.presence.revoked_claims("a").map(|claim| claim.owner.node.0).collect();

@@ -69,9 +69,11 @@ async fn write(mut log: LogStore, window: usize) -> u64 {
             waiting.push_back(receiver);
             index += 1;
         }
+
         if let Some(receiver) = waiting.pop_front() {
             receiver.await.unwrap().unwrap();
         }
     }
+
     index - waiting.len() as u64
 }

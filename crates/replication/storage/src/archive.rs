@@ -28,6 +28,7 @@ impl LogStore {
     pub async fn read_entry_or_excerpt(&self, index: u64) -> io::Result<Option<EntryOrExcerpt>> {
         self.shared.health.check()?;
         let Some(journal) = &self.journal else { return Ok(None) };
+
         // Check the cache first: an entry is evicted only after it has been added to the journal's index.
         let cached = self.group.view().cache.read(index..index.saturating_add(1), None).next();
         let [excerpt, entry] = [true, false].map(|is_excerpt| RecordKey { group: self.group.id, index, is_excerpt });
@@ -36,6 +37,7 @@ impl LogStore {
             records.get(excerpt).or_else(|| records.get(entry).filter(|_| cached.is_none())).cloned()
         };
         let Some(location) = location else { return Ok(cached.map(EntryOrExcerpt::Entry)) };
+
         let reading = tokio::task::spawn_blocking(move || match location.is_excerpt {
             true => location.read(excerpt).map(EntryOrExcerpt::Excerpt),
             false => location.read_entry(entry).map(EntryOrExcerpt::Entry),
@@ -53,8 +55,10 @@ impl LogStore {
         if excerpts.iter().any(|(_, body)| body.len() > ENTRY_BYTES_MAX) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "an excerpt exceeds the maximum log entry size"));
         }
+
         let permit = self.reserve_capacity(excerpts.iter().map(|(_, body)| body.len()).sum()).await?;
         let (done, waiting) = oneshot::channel();
+
         // If the queue is closed, the sender is dropped and the wait below returns an error.
         drop(self.push(WriteOpKind::Excerpts { excerpts, done }, permit));
         self.wait_until_durable(waiting).await

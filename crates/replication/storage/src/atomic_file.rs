@@ -16,6 +16,7 @@ pub(crate) fn replace(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     for part in parts {
         file.write_all(part)?;
     }
+
     file.sync_all()?;
     #[cfg(feature = "mutants")]
     rollcall_contracts::crash_points::pass("before_rename");
@@ -35,11 +36,13 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
+
     create_directory(parent(path))?;
     match fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
+
     sync_directory(parent(path))
 }
 

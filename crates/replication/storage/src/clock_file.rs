@@ -46,8 +46,10 @@ mod tests {
         let [own, other] =
             ["a", "b"].map(|name| ClockFile::in_directory(&DataDirectory::open(folder.path().join(name)).unwrap()));
         assert_eq!(own.read().unwrap(), None);
+
         own.write(b"time").unwrap();
         assert_eq!(own.read().unwrap().unwrap(), b"time");
+
         std::fs::copy(&own.path, &other.path).unwrap();
         assert!(other.read().is_err());
     }

@@ -45,6 +45,7 @@ impl DataDirectory {
         let path = path.as_ref();
         let io = |source: io::Error| DirectoryError::Io { path: path.to_owned(), source };
         atomic_file::create_directory(path).map_err(io)?;
+
         let lock = lock(path)?;
         let header = match atomic_file::read_if_exists(&path.join("header")).map_err(io)? {
             Some(bytes) => Header::decode(&bytes).map_err(|error| match error {
@@ -57,7 +58,9 @@ impl DataDirectory {
             })?,
             None => create_header(path)?,
         };
+
         atomic_file::remove_if_exists(&atomic_file::temp_path(&path.join("header"))).map_err(io)?;
+
         // Log the absolute path: a relative one depends on the working directory, and a different data directory means
         // a different node.
         let shown = path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -69,6 +72,7 @@ impl DataDirectory {
                 tracing::info!(path = %shown.display(), "the data directory is empty; this node will bootstrap or join a cluster")
             }
         }
+
         Ok(DataDirectory { inner: Arc::new(Inner { path: path.to_owned(), header: Mutex::new(header), lock }) })
     }
 
@@ -103,11 +107,13 @@ impl DataDirectory {
         if let Some(found) = header.identity.as_ref().map(|identity| identity.node).filter(|found| *found != node) {
             return Err(DirectoryError::OtherNode { path: self.inner.path.clone(), expected: node, found });
         }
+
         let adopted = Header { id: header.id, identity: Some(Identity { cluster, node, founding }) };
         if *header != adopted {
             write_header(&self.inner.path, &adopted)?;
             *header = adopted;
         }
+
         Ok(())
     }
 
@@ -148,6 +154,7 @@ impl DataDirectory {
                 count.ok_or_else(damaged)?
             }
         };
+
         Ok(before.saturating_add(1))
     }
 
@@ -187,6 +194,7 @@ fn create_header(path: &Path) -> Result<Header, DirectoryError> {
             return Err(DirectoryError::Damaged { path: path.to_owned(), reason });
         }
     }
+
     let header = Header { id: DirectoryId(rand::random()), identity: None };
     write_header(path, &header)?;
     Ok(header)
@@ -236,17 +244,22 @@ mod tests {
         let copy = place.path().join("b");
         let directory = DataDirectory::open(&path).unwrap();
         assert_eq!(directory.increment_start_count().unwrap(), 1);
+
         let here = directory.location_id().unwrap();
         fs::create_dir(&copy).unwrap();
+
         for file in ["header", "lock", "starts"] {
             fs::copy(path.join(file), copy.join(file)).unwrap();
         }
+
         drop(directory);
         let directory = DataDirectory::open(&path).unwrap();
         assert_eq!((directory.location_id().unwrap(), directory.increment_start_count().unwrap()), (here.clone(), 2));
+
         let copied = DataDirectory::open(&copy).unwrap();
         assert_ne!(copied.location_id().unwrap(), here);
         assert_eq!((copied.id(), copied.increment_start_count().unwrap()), (directory.id(), 2));
+
         fs::write(path.join("starts"), "x").unwrap();
         assert!(matches!(directory.increment_start_count(), Err(DirectoryError::Damaged { .. })));
     }
@@ -275,14 +288,17 @@ mod tests {
     fn a_newer_format_is_rejected_with_a_message() {
         let place = tempfile::tempdir().unwrap();
         drop(DataDirectory::open(place.path()).unwrap());
+
         let body = [9];
         let mut crc = crc32fast::Hasher::new();
         crc.update(b"rollcall header\0\x02");
         crc.update(&body);
+
         let mut newer = vec![2];
         newer.extend_from_slice(&crc.finalize().to_le_bytes());
         newer.extend_from_slice(&body);
         fs::write(place.path().join("header"), newer).unwrap();
+
         let refusal = DataDirectory::open(place.path()).unwrap_err().to_string();
         assert!(refusal.contains("format 2, newer than format 1"), "{refusal}");
     }

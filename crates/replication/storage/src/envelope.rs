@@ -78,9 +78,11 @@ impl ChecksumScope<'_> {
         if u32::from_le_bytes([a, b, c, d]) != self.checksum(version, content) {
             return Err(EnvelopeError::ChecksumMismatch);
         }
+
         if version > FORMAT_VERSION {
             return Err(EnvelopeError::UnsupportedVersion(version));
         }
+
         Ok(content)
     }
 }
@@ -95,9 +97,11 @@ mod tests {
     fn every_bit_flip_and_truncation_is_detected() {
         let sealed = PLACE.seal(b"content");
         assert_eq!(PLACE.unseal(&sealed), Ok(b"content".as_slice()));
+
         for cut in 0..sealed.len() {
             assert!(PLACE.unseal(&sealed[..cut]).is_err(), "cut at {cut}");
         }
+
         for bit in 0..sealed.len() * 8 {
             let mut flipped = sealed.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);

@@ -29,11 +29,13 @@ fn probe_allocation(directory: &Path) -> io::Result<()> {
     let path = directory.join("free-space-probe");
     let mut file = File::create(&path)?;
     fs::remove_file(&path)?;
+
     match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, MIN_FREE_BYTES) {
         Ok(()) => file.write_all(&[1])?,
         Err(rustix::io::Errno::OPNOTSUPP) => drop(io::copy(&mut io::repeat(1).take(MIN_FREE_BYTES), &mut file)?),
         Err(errno) => return Err(errno.into()),
     }
+
     file.sync_data()
 }
 

@@ -38,12 +38,16 @@ mod tests {
     fn the_initial_format_survives_a_restart_and_damage_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         DataDirectory::open(folder.path()).unwrap().set_initial_format(Some(8)).unwrap();
+
         let file = folder.path().join("initial-format");
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "8\n");
+
         let directory = DataDirectory::open(folder.path()).unwrap();
         assert_eq!(directory.initial_format().unwrap(), Some(8));
+
         directory.set_initial_format(None).unwrap();
         assert_eq!(directory.initial_format().unwrap(), None);
+
         std::fs::write(file, "x").unwrap();
         assert!(matches!(directory.initial_format(), Err(DirectoryError::Damaged { .. })));
     }

@@ -169,6 +169,7 @@ impl LogStore {
                 return Ok(entries);
             }
         }
+
         Err(io::Error::other(format!(
             "cannot read the log of {}: every attempt was interrupted by a truncation or purge",
             self.group.id
@@ -257,6 +258,7 @@ fn read_tree(group: GroupId, tree: &sled::Tree, range: Range<u64>, bytes_max: Op
         if index != expected {
             break;
         }
+
         if let Some(stored) = decoder.push_part(index, part, &value)? {
             bytes += stored.bytes;
             if bytes_max.is_some_and(|max| bytes > max) && !entries.is_empty() {
@@ -266,10 +268,12 @@ fn read_tree(group: GroupId, tree: &sled::Tree, range: Range<u64>, bytes_max: Op
             expected += 1;
         }
     }
+
     if expected != range.end {
         let reason = "the entry is missing".to_owned();
         return Err(CorruptLog { group, index: Some(expected), reason }.into());
     }
+
     Ok(entries)
 }
 
@@ -283,11 +287,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(before) => before.saturating_add(1),
             Bound::Unbounded => 0,
         };
+
         let end = match range.end_bound() {
             Bound::Included(last) => last.saturating_add(1),
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
+
         self.read(start..end, None).await
     }
 
@@ -365,6 +371,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 view.truncations += 1;
             }
         }
+
         self.wait_until_durable(waiting).await
     }
 

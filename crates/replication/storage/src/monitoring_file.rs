@@ -35,6 +35,7 @@ impl MonitoringFile {
             visit(self.checksum_scope().unseal(sealed).map_err(io::Error::other)?)?;
             rest = tail;
         }
+
         Ok(())
     }
 
@@ -80,13 +81,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = MonitoringFile::in_directory(&DataDirectory::open(folder.path()).unwrap());
         assert_eq!(read(&file), (Vec::new(), true));
+
         let first = file.append(b"a").unwrap();
         let second = file.append(b"b").unwrap();
         assert_eq!(read(&file), (b"ab".to_vec(), true));
+
         for length in (first + 1..second).rev() {
             OpenOptions::new().write(true).open(&file.path).unwrap().set_len(length).unwrap();
             assert_eq!(read(&file), (b"a".to_vec(), false));
         }
+
         file.replace(b"c").unwrap();
         assert_eq!(read(&file), (b"c".to_vec(), true));
     }

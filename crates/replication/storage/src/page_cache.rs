@@ -22,12 +22,14 @@ pub(crate) fn evict_path(path: &Path) -> io::Result<()> {
     if !path.is_dir() {
         return evict_if_exists(path);
     }
+
     for item in fs::read_dir(path)? {
         let item = item?;
         if !item.file_type()?.is_dir() {
             evict_if_exists(&item.path())?;
         }
     }
+
     Ok(())
 }
 

@@ -69,12 +69,15 @@ impl AsyncRuntime for Runtime {
             if let Poll::Ready(value) = a.as_mut().poll(context) {
                 return Poll::Ready(Select4::First(value));
             }
+
             if let Poll::Ready(value) = b.as_mut().poll(context) {
                 return Poll::Ready(Select4::Second(value));
             }
+
             if let Poll::Ready(value) = c.as_mut().poll(context) {
                 return Poll::Ready(Select4::Third(value));
             }
+
             d.as_mut().poll(context).map(Select4::Fourth)
         })
         .await
@@ -120,6 +123,7 @@ mod tests {
         Suite::test_mpsc_weak_sender_wont_prevent_channel_close().await;
         Suite::test_mpsc_weak_sender_upgrade().await;
         Suite::test_mpsc_send().await;
+
         Suite::test_mpsc_send_to_closed_channel().await;
         Suite::test_mpsc_backpressure().await;
         Suite::test_mpsc_buffer_size_range().await;
@@ -136,6 +140,7 @@ mod tests {
                 }
             });
         }
+
         let mut expected = [0; 4];
         while let Some((id, number)) = receiver.recv().await {
             assert_eq!(number, expected[id]);
@@ -151,6 +156,7 @@ mod tests {
         Suite::test_watch_send_error_no_receiver().await;
         Suite::test_watch_send_if_modified().await;
         Suite::test_watch_changed_marks_as_seen().await;
+
         Suite::test_watch_borrow_and_update_marks_seen().await;
         Suite::test_watch_multiple_borrow_then_changed().await;
         Suite::test_watch_multiple_receivers().await;
@@ -168,6 +174,7 @@ mod tests {
             assert!(value > last);
             last = value;
         }
+
         thread.join().unwrap();
         assert_eq!(last, 50_000);
     }

@@ -49,9 +49,11 @@ mod tests {
         let before = swap_rng_state(1);
         let first = next_random();
         assert!(first.is_some());
+
         swap_rng_state(1);
         assert_eq!(next_random(), first, "the same state draws the same");
         assert_ne!(next_random(), first);
+
         swap_rng_state(before);
         let other = std::thread::spawn(|| (now_ms(), next_random())).join();
         assert_eq!(other.ok(), Some((None, None)));

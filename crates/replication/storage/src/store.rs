@@ -102,6 +102,7 @@ impl Store {
             let reason = format!("recovery panicked: {}", reason.unwrap_or_else(|| "no message".to_owned()));
             Err(StoreError::Database { path: path.clone(), reason })
         })?;
+
         let io = |source: io::Error| StoreError::Io { path: path.clone(), source };
         let sync_database = match sync_database {
             Some(sync_database) => sync_database,
@@ -110,6 +111,7 @@ impl Store {
                 Box::new(move || file.sync())
             }
         };
+
         let metrics = Arc::new(Metrics::new());
         let shared = Arc::new(SharedState {
             queue: Arc::new(Queue::new()),
@@ -120,10 +122,12 @@ impl Store {
             purged_values: AtomicU64::new(0),
             config,
         });
+
         let mut purger = Purger::default();
         for group in groups.values().filter(|group| group.writer_state().pending_deletion.is_some()) {
             purger.add(group);
         }
+
         let writer = Writer { shared: Arc::clone(&shared), database: database.clone(), sync_database, witness, purger };
         let thread = thread::Builder::new().name("rollcall-storage".to_owned()).spawn(move || writer.run());
         let open = StoreState {
@@ -133,10 +137,12 @@ impl Store {
             spools: BTreeMap::new(),
             threads: vec![thread.map_err(io)?],
         };
+
         let store = Store { shared, directory: directory.clone(), state: Mutex::new(open) };
         if journal::recovery::exists(directory) {
             store.journal(&mut store.state.lock())?;
         }
+
         Ok(store)
     }
 
@@ -159,9 +165,11 @@ impl Store {
         if let Some(journal) = &open.journal {
             return Ok(Arc::clone(journal));
         }
+
         let appender = journal::recovery::open(&self.directory, &self.shared.config)?;
         open.groups
             .extend(appender.state.log_metadata.iter().map(|(id, mark)| (*id, (self.new_inbox_log(*id, *mark), None))));
+
         let (journal, thread) = Journal::start(appender, &self.shared)
             .map_err(|source| StoreError::Io { path: self.directory.path().to_owned(), source })?;
         open.threads.push(thread);
@@ -186,6 +194,7 @@ impl Store {
         let Some(database) = open.database.clone() else {
             return Err(StoreError::Unavailable("the store is closed".to_owned()));
         };
+
         let journal = group.as_inbox_group().map(|_| self.journal(&mut open)).transpose()?;
         let count = open.groups.keys().filter(|id| id.as_inbox_group().is_none()).count();
         let (log, snapshots) = match open.groups.entry(group) {
@@ -205,6 +214,7 @@ impl Store {
                 new.insert((Arc::new(GroupLog::new(group, Some(tree), LogMetadata::default(), None, cache)), None))
             }
         };
+
         let snapshots = match snapshots {
             Some(snapshots) => snapshots.clone(),
             None => {
@@ -216,6 +226,7 @@ impl Store {
                     .clone()
             }
         };
+
         Ok((LogStore { group: Arc::clone(log), shared: Arc::clone(&self.shared), journal }, snapshots))
     }
 
@@ -272,11 +283,13 @@ impl Store {
         if let Some(journal) = &open.journal {
             journal.queue.close();
         }
+
         for thread in open.threads.drain(..) {
             if thread.join().is_err() {
                 self.shared.health.fail(&io::Error::other("the storage thread panicked"));
             }
         }
+
         let trees: Vec<sled::Tree> = open.groups.values().filter_map(|(group, _)| group.close()).collect();
         let database = open.database.take();
         if self.health().is_err() {
@@ -302,40 +315,48 @@ fn recover_database(
     let io = |source: io::Error| StoreError::Io { path: path.to_owned(), source };
     let refuse = |reason: String| StoreError::Database { path: path.to_owned(), reason };
     let witness_path = witness_path(directory.path());
+
     // Check the witness first, because sled modifies the database when it opens it.
     let witness = Witness::open(&witness_path, directory.id())?;
     if witness.is_some() && !path.join("db").exists() {
         return Err(refuse("the database file is missing".to_owned()));
     }
+
     atomic_file::create_directory(path).map_err(io)?;
     for cached in [&path.join("blobs"), path] {
         page_cache::evict_path(cached).map_err(io)?;
     }
+
     let database = open_database(path, config)?;
     for synced in [&path.join("blobs"), path] {
         atomic_file::sync_directory(synced).map_err(io)?;
     }
+
     let mut trees = BTreeMap::new();
     for name in database.tree_names() {
         if let Some(group) = parse_tree_name(&name) {
             trees.insert(group, database.open_tree(&name).map_err(|error| refuse(error.to_string()))?);
         }
     }
+
     let witness = match witness {
         Some(witness) => witness,
         None if trees.is_empty() => Witness::create(&witness_path, directory.id())?,
         None => return Err(StoreError::Witness { path: witness_path, reason: "it is missing".to_owned() }),
     };
+
     check_directory_id(&database, directory.id(), trees.is_empty(), path)?;
     if let Some(lost) = witness.revisions().keys().find(|group| !trees.contains_key(group)) {
         return Err(refuse(format!("the log of {lost} is missing")));
     }
+
     let mut groups = BTreeMap::new();
     for (id, tree) in trees {
         let witnessed = witness.revisions().get(&id).copied().unwrap_or(0);
         let group = recovery::recover(id, tree, witnessed, config.group_cache_bytes, path)?;
         groups.insert(id, Arc::new(group));
     }
+
     Ok((database, witness, groups))
 }
 

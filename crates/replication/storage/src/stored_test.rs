@@ -89,6 +89,7 @@ fn format_1_log_record_encoding_is_stable() {
         assert_eq!(encoded.parts.len(), 1);
         encoded.parts.remove(0)
     };
+
     for (what, (previous, entry)) in entries() {
         let index = entry.index();
         let decode = |bytes: &[u8]| {
@@ -97,6 +98,7 @@ fn format_1_log_record_encoding_is_stable() {
         };
         hold(&format!("entry-{index}"), &[(what, (previous, entry))], encode, decode);
     }
+
     let (_, last) = entries().remove(2);
     let place = [&300_u32.to_be_bytes()[..], &70_001_u64.to_be_bytes(), &[0, 0]].concat();
     let newer = newer(ChecksumScope { domain: "rollcall entry", location: &place }, &encode(&last));
@@ -112,8 +114,10 @@ fn format_1_multipart_log_record_encoding_is_stable() {
     let written = [("part 0 of an entry", encoded.parts[0].clone()), ("part 1 of it", encoded.parts[1].clone())];
     let parts = stored("entry-in-parts", &written);
     assert_eq!(encoded.parts, parts);
+
     let mut decoder = EntryDecoder::new(GROUP);
     assert!(decoder.push_part(9, 0, &parts[0]).unwrap().is_none());
+
     let stored = decoder.push_part(9, 1, &parts[1]).unwrap().unwrap();
     assert_eq!((stored.previous_term, stored.entry), (Some(1), entry));
 }
@@ -136,6 +140,7 @@ fn format_1_mark_encoding_is_stable() {
         ("the mark of a group with a vote granted", granted),
     ];
     hold("mark", &marks, |mark| mark.encode(GROUP).unwrap(), |bytes| LogMetadata::decode(GROUP, bytes).unwrap());
+
     let place = ChecksumScope { domain: "rollcall mark", location: &300_u32.to_be_bytes() };
     let refusal = LogMetadata::decode(GROUP, &newer(place, &granted.encode(GROUP).unwrap())).unwrap_err().to_string();
     assert!(refusal.contains("format version 2 is newer"), "{refusal}");
@@ -191,6 +196,7 @@ fn format_1_journal_record_encoding_is_stable() {
     let address = RecordAddress { directory: DIRECTORY, segment: 300, offset: 70_000 };
     let value = |is_excerpt| RecordHeader::Value(RecordKey { group, index: 70_000, is_excerpt });
     let (_, (_, entry)) = entries().remove(1);
+
     let extent = LogExtent { first: 6, last: Some(log_id(300, 70_000)), purged: Some(log_id(2, 5)) };
     let mark = LogMetadata { revision: 9, extent, vote: Some(Vote::new(300, 2)), committed: Some(log_id(2, 7)) };
     let commit = Commit { sequence: 1000, first_segment: 298, marks: vec![(group, mark)] };
@@ -199,11 +205,13 @@ fn format_1_journal_record_encoding_is_stable() {
         ("an excerpt", (value(true), vec![6, 0])),
         ("a commit", (RecordHeader::Commit(commit), Vec::new())),
     ];
+
     let encode = |(head, body): &(RecordHeader, Vec<u8>)| {
         let mut bytes = Vec::new();
         journal::encode(&mut bytes, address, head, body).unwrap();
         bytes
     };
+
     hold("journal", &records, encode, |bytes| {
         let sealed = &bytes[journal::LENGTH_BYTES..];
         assert!(

@@ -49,6 +49,7 @@ mod tests {
             let _other = writes.start(WriterThread::Database);
             assert_eq!(writes.oldest(), Some(1));
         }
+
         drop(hung);
         assert_eq!(writes.oldest(), None);
     }

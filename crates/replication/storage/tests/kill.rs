@@ -38,6 +38,7 @@ fn main() -> ExitCode {
             runtime().block_on(a_refused_write_ends_all_service_and_loses_nothing("starved journal", INBOXES));
         }
     }
+
     ExitCode::SUCCESS
 }
 
@@ -55,6 +56,7 @@ fn child(role: &str, directory: &Path, shell: Option<&str>) -> Command {
             command
         }
     };
+
     command.env(ROLE, role).env(DIRECTORY, directory).stdout(Stdio::piped());
     command
 }
@@ -75,6 +77,7 @@ async fn write_until_killed() {
         let (log, snapshots) = store.group(GroupId(group)).unwrap();
         tasks.spawn(write_group(group, log, snapshots));
     }
+
     tasks.join_all().await;
 }
 
@@ -84,16 +87,19 @@ async fn write_group(group: u32, mut log: LogStore, snapshots: SnapshotStore) {
     let term = log.read_vote().await.unwrap().map_or(1, |vote| vote.leader_id.term + 1);
     log.save_vote(&vote(term, 1)).await.unwrap();
     print(&format!("vote {group} {term}"));
+
     loop {
         let mut window = Vec::new();
         for _ in 0..16 {
             window.push((next, begin(&mut log, vec![entry(term, next)]).await));
             next += 1;
         }
+
         for (index, durable) in window {
             durable.await.unwrap();
             print(&format!("entry {group} {index} {term}"));
         }
+
         if next % 512 < 16 && next > 400 {
             snapshots.save(snapshot_meta(term, next - 1), vec![1; 1_000]).await.unwrap();
             let keep = next - 300;
@@ -102,6 +108,7 @@ async fn write_group(group: u32, mut log: LogStore, snapshots: SnapshotStore) {
                 log.purge(purged.log_id).await.unwrap();
             }
         }
+
         log.release_archived(&log.list_archived(0, usize::MAX).into_iter().map(|(index, _)| index).collect::<Vec<_>>());
         log.save_committed(Some(log_id(term, next - 1))).await.unwrap();
     }
@@ -131,14 +138,17 @@ async fn nothing_acknowledged_is_lost_by_kills() {
                 // The kill may have cut the last line.
                 _ => {}
             }
+
             if first.get_or_insert_with(Instant::now).elapsed() >= kill_after {
                 // SIGKILL; the lines printed before it are still read.
                 writer.kill().unwrap();
             }
         }
+
         writer.wait().unwrap();
         check_after_kill(place.path(), &terms, &votes).await;
     }
+
     assert!(entries_seen > 1_000, "only {entries_seen} entries were acknowledged");
     println!("test nothing_acknowledged_is_lost_by_kills ... ok ({entries_seen} entries, {KILLS} kills)");
 }
@@ -151,6 +161,7 @@ async fn check_after_kill(path: &Path, terms: &BTreeMap<(u32, u64), u64>, votes:
         let term = log.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term);
         assert!(term >= acknowledged, "group {group}: vote {term} after {acknowledged} was acknowledged");
         assert_eq!(log.saved_term(), term);
+
         let held = read_all(&mut log).await.unwrap();
         let state = log.get_log_state().await.unwrap();
         let purged = state.last_purged_log_id.map(|purged| purged.index);
@@ -162,6 +173,7 @@ async fn check_after_kill(path: &Path, terms: &BTreeMap<(u32, u64), u64>, votes:
             assert!(at < held.len(), "group {group}: entry {index} was acknowledged and is lost");
             assert_eq!(held[at], entry(*term, *index), "group {group}");
         }
+
         let committed = log.read_committed().await.unwrap();
         assert!(committed <= state.last_log_id);
     }
@@ -180,8 +192,10 @@ async fn write_until_refused(group: GroupId) {
                 break;
             }
         }
+
         index += 1;
     }
+
     let health = store.health();
     let later = begin(&mut log, vec![sized_entry(1, index + 1, 10)]).await.await;
     let vote = log.save_vote(&vote(9, 1)).await;
@@ -191,6 +205,7 @@ async fn write_until_refused(group: GroupId) {
 
 async fn a_refused_write_ends_all_service_and_loses_nothing(role: &str, group: GroupId) {
     let place = tempfile::tempdir().unwrap();
+
     // The limit lets writes fail with an error, as a full disk does; the signal for it is ignored.
     let starved = child(role, place.path(), Some("trap '' XFSZ; ulimit -f 4096")).spawn().unwrap();
     let output = starved.wait_with_output().unwrap();
@@ -199,13 +214,16 @@ async fn a_refused_write_ends_all_service_and_loses_nothing(role: &str, group: G
     assert!(text.lines().any(|line| line.starts_with("refused ")), "{text}");
     assert!(text.lines().any(|line| line == "later true true true true"), "{text}");
     assert!(last > 50, "{last}");
+
     let store = open(place.path());
     let (mut log, _) = store.group(group).unwrap();
     let held = read_all(&mut log).await.unwrap();
     assert!(held.len() as u64 > last);
+
     for (index, held) in (0..=last).zip(&held) {
         assert_eq!(*held, sized_entry(1, index, 3_000));
     }
+
     begin(&mut log, vec![entry(1, held.len() as u64)]).await.await.unwrap();
     println!("test a_refused_write_ends_all_service_and_loses_nothing ... ok ({group}, {last} entries)");
 }

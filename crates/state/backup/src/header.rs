@@ -32,12 +32,14 @@ impl BackupHeader {
         let mut body = self.id.0.to_vec();
         body.extend_from_slice(&self.taken_at.unix_ms().to_le_bytes());
         body.extend_from_slice(&self.partitions.to_le_bytes());
+
         for text in [&self.cluster_id, &self.cluster_name, &self.program] {
             let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
             let length = u16::try_from(text.len()).unwrap_or_default();
             body.extend_from_slice(&length.to_le_bytes());
             body.extend_from_slice(text.as_bytes());
         }
+
         body
     }
 
@@ -53,6 +55,7 @@ impl BackupHeader {
             rest = after;
             String::from_utf8(text.to_vec()).ok()
         };
+
         let cluster_id = text()?;
         let cluster_name = text()?;
         let program = text()?;

@@ -70,21 +70,25 @@ impl BackupReader {
         if self.expected == ExpectedBlock::Preamble && !self.read_preamble()? {
             return Ok(None);
         }
+
         if self.expected == ExpectedBlock::Nothing {
             return if self.buffer.is_empty() { Ok(None) } else { Err(BackupFileError::TrailingData) };
         }
         let Some(&frame) = self.buffer.first_chunk::<FRAME_BYTES>() else { return Ok(None) };
+
         let [kind, length @ ..] = frame;
         let length = u64::from_le_bytes(length);
         if length > BODY_BYTES_MAX {
             return Err(self.damaged());
         }
+
         let body_end = FRAME_BYTES + usize::try_from(length).unwrap_or(usize::MAX);
         let Some(block) = self.buffer.get(..body_end.saturating_add(CHECKSUM_BYTES)) else { return Ok(None) };
         let (body, checksum) = block[FRAME_BYTES..].split_at(body_end - FRAME_BYTES);
         if self.chain.add_block(frame, body, &[]) != checksum {
             return Err(self.damaged());
         }
+
         let (part, expects) = self.expected.parse_block(kind, body, self.has_sessions)?;
         self.expected = expects;
         self.buffer.drain(..body_end + CHECKSUM_BYTES);
@@ -108,6 +112,7 @@ impl BackupReader {
         if !MAGIC.starts_with(there) {
             return Err(BackupFileError::NotABackup);
         }
+
         match self.buffer.get(MAGIC.len()) {
             None => Ok(false),
             Some(&version @ (FORMAT_VERSION_WITHOUT_SESSIONS | FORMAT_VERSION)) => {

@@ -80,10 +80,12 @@ impl ClusterClock {
             self.anchor = None;
             self.advance(self.last_applied, now);
         }
+
         if reading.era == self.era {
             self.is_synchronized |= reading.is_synchronized;
             self.advance(ClusterTime(reading.time.0.saturating_sub(ROUNDING_MS)), now);
         }
+
         // Keep the lowest wall-clock estimate, so that a fast wall clock takes effect only if the clocks of a majority
         // are ahead.
         let estimates = self.estimate.map(|own| own.at(now)).into_iter().chain(reading.estimate);
@@ -96,9 +98,11 @@ impl ClusterClock {
         if self.is_synchronized || self.anchor.is_none() || term <= self.era {
             return;
         }
+
         if let Some(estimate) = self.estimate.take() {
             self.advance(estimate.at(now), now);
         }
+
         self.era = term;
         self.is_synchronized = true;
     }

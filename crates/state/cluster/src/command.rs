@@ -210,9 +210,11 @@ impl ClusterBootstrap {
         if self.members.is_empty() || self.members.len() > crate::MEMBERS_MAX {
             return Err(BootstrapError::MemberCount);
         }
+
         if self.partitions == 0 || self.replicas == 0 {
             return Err(BootstrapError::Empty);
         }
+
         let ids: BTreeSet<NodeId> = self.members.iter().map(|m| m.id).collect();
         let names: BTreeSet<&NodeName> = self.members.iter().map(|m| &m.name).collect();
         let directories: BTreeSet<DirectoryId> = self.members.iter().map(|m| m.directory).collect();
@@ -221,6 +223,7 @@ impl ClusterBootstrap {
         if !distinct || ids.contains(&NodeId(0)) {
             return Err(BootstrapError::MembersNotDistinct);
         }
+
         for partition in (0..self.partitions).map(PartitionId) {
             let replicas = self.placement.get(&partition).map_or(&[][..], Vec::as_slice);
             let set: BTreeSet<NodeId> = replicas.iter().copied().collect();
@@ -228,9 +231,11 @@ impl ClusterBootstrap {
                 return Err(BootstrapError::Placement(partition));
             }
         }
+
         if let Some(extra) = self.placement.keys().find(|p| p.0 >= self.partitions) {
             return Err(BootstrapError::Placement(*extra));
         }
+
         let users: BTreeSet<&str> = self.users.iter().map(|u| u.username.as_str()).collect();
         let policies: BTreeSet<&str> = self.policies.iter().map(|p| p.name.as_str()).collect();
         let unique = users.len() == self.users.len() && policies.len() == self.policies.len();
@@ -238,6 +243,7 @@ impl ClusterBootstrap {
         if !unique || users.len() > crate::USERS_MAX || listed > crate::POLICIES_MAX {
             return Err(BootstrapError::Access);
         }
+
         Ok(())
     }
 }

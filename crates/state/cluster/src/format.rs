@@ -50,22 +50,28 @@ impl ClusterState {
         if !self.deleted_users.is_empty() {
             sections.push(SnapshotSection::DeletedUsers(self.deleted_users.clone()));
         }
+
         if !self.resources.is_unused() {
             sections.push(SnapshotSection::Resources(self.resources.clone()));
         }
+
         if !self.staged_resources.is_unused() {
             sections.push(SnapshotSection::StagedResources(self.staged_resources.clone()));
         }
+
         if self.verifiers.key().is_some() {
             sections.push(SnapshotSection::Verifiers(self.verifiers.clone()));
         }
+
         sections.extend(self.last_backup_at.map(SnapshotSection::LastBackup));
         if !self.written_offsets.is_empty() {
             sections.push(SnapshotSection::WrittenOffsets(self.written_offsets.clone()));
         }
+
         if !self.revocation_lists.0.is_empty() {
             sections.push(SnapshotSection::RevocationLists(self.revocation_lists.clone()));
         }
+
         sections
     }
 
@@ -84,6 +90,7 @@ impl ClusterState {
                 SnapshotSection::RevocationLists(lists) => self.revocation_lists = lists,
             }
         }
+
         self
     }
 
@@ -94,6 +101,7 @@ impl ClusterState {
         if let Some(adopted) = self.adopted_format {
             return adopted;
         }
+
         match (self.real_time.is_empty(), self.liveness.is_unused()) {
             _ if self.inbox_groups.is_some() => 6,
             (false, _) => 5,
@@ -147,6 +155,7 @@ impl ClusterState {
         let users = users.into_values().map(RestoredItem::User);
         let rules = access.block_rules.into_values().map(RestoredItem::BlockRule);
         let tokens = access.tokens.into_values().map(RestoredItem::Token);
+
         let keys = access.scram_keys.into_iter().map(|(name, keys)| RestoredItem::ScramKeys(name, keys));
         let authorities = access.authorities.into_iter().map(|(id, one)| RestoredItem::Authority(id, one));
         let certificates = access.certificates.into_iter().map(|(id, one)| RestoredItem::Certificate(id, one));

@@ -114,24 +114,28 @@ fn check_existing_cluster(mine: &Hello, answers: &[SeedResponse]) -> Result<(), 
             other.cluster_id, cluster.cluster_id
         ));
     }
+
     if cluster.cluster_name != mine.cluster_name {
         return conflict(format!(
             "the seeds belong to cluster {:?}, but this node is configured for {:?}",
             cluster.cluster_name, mine.cluster_name
         ));
     }
+
     // The membership may change between two responses. It is enough that one of them lists this node.
     let known = || formed.iter().flat_map(|(_, cluster)| &cluster.members);
     let me = known().find(|member| member.name == mine.name && member.directory == mine.directory);
     if let Some(me) = me {
         return Err(BootstrapDecision::JoinExisting { cluster_id: cluster.cluster_id.clone(), node: Some(me.id) });
     }
+
     if let Some(member) = known().find(|member| member.directory == mine.directory) {
         return conflict(format!(
             "the data directory belongs to member {}, but this node is named {}",
             member.name, mine.name
         ));
     }
+
     Err(BootstrapDecision::JoinExisting { cluster_id: cluster.cluster_id.clone(), node: None })
 }
 
@@ -141,41 +145,50 @@ fn try_bootstrap(mine: &Hello, answers: &[SeedResponse]) -> Result<BootstrapPlan
     if mine.partitions == 0 || mine.replicas == 0 || mine.expect_nodes == 0 {
         return conflict("partitions, replicas and expect_nodes must be at least 1".to_owned());
     }
+
     if answers.is_empty() && mine.expect_nodes > 1 {
         return conflict(format!("expect_nodes is {}, but no seeds are configured", mine.expect_nodes));
     }
+
     let mut founders: BTreeMap<DirectoryId, &Hello> = BTreeMap::new();
     if answers.is_empty() {
         founders.insert(mine.directory, mine);
     }
+
     for hello in answers.iter().filter_map(|answer| answer.hello.as_ref()) {
         check_same_settings(mine, hello)?;
         if founders.insert(hello.directory, hello).is_some_and(|other| other.name != hello.name) {
             return conflict(format!("{} and another node report the same data directory", hello.name));
         }
     }
+
     let names: BTreeSet<&NodeName> = founders.values().map(|hello| &hello.name).collect();
     if names.len() < founders.len() {
         let twice = names.iter().find(|name| founders.values().filter(|hello| hello.name == ***name).count() > 1);
         let name = twice.map_or("", |name| name.0.as_str());
         return conflict(format!("two nodes are named {name}; node names must be unique"));
     }
+
     let silent: Vec<&str> = answers.iter().filter(|a| a.hello.is_none()).map(|a| a.seed.as_str()).collect();
     if !silent.is_empty() {
         return Err(BootstrapDecision::Wait(format!("no response yet from {}", silent.join(", "))));
     }
+
     if !founders.contains_key(&mine.directory) {
         return Err(BootstrapDecision::Wait(
             "this node is not a seed; the seeds must bootstrap the cluster first".to_owned(),
         ));
     }
+
     let expected = usize::from(mine.expect_nodes);
     if founders.len() < expected {
         return Err(BootstrapDecision::Wait(format!("{} of {expected} expected nodes have responded", founders.len())));
     }
+
     if founders.len() > expected.min(crate::MEMBERS_MAX) {
         return conflict(format!("{} empty nodes responded, but expect_nodes is {expected}", founders.len()));
     }
+
     Ok(build_plan(mine, founders.into_values().collect()))
 }
 
@@ -191,26 +204,33 @@ fn check_same_settings(mine: &Hello, other: &Hello) -> Result<(), BootstrapDecis
     if other.cluster_name != mine.cluster_name {
         return differs("cluster name", &other.cluster_name, &mine.cluster_name);
     }
+
     if other.expect_nodes != mine.expect_nodes {
         return differs("expect_nodes", &other.expect_nodes, &mine.expect_nodes);
     }
+
     if other.partitions != mine.partitions {
         return differs("partitions", &other.partitions, &mine.partitions);
     }
+
     if other.replicas != mine.replicas {
         return differs("replicas", &other.replicas, &mine.replicas);
     }
+
     if other.lease_ms != mine.lease_ms {
         return differs("lease_ms", &other.lease_ms, &mine.lease_ms);
     }
+
     if other.seeds_hash != mine.seeds_hash {
         return conflict(format!("{} is configured with different seeds than this node", other.name));
     }
+
     Ok(())
 }
 
 fn build_plan(mine: &Hello, mut founders: Vec<&Hello>) -> BootstrapPlan {
     founders.sort_by(|a, b| a.name.cmp(&b.name));
+
     let members: Vec<BootstrapMember> = (1..)
         .zip(&founders)
         .map(|(id, hello)| BootstrapMember {
@@ -220,6 +240,7 @@ fn build_plan(mine: &Hello, mut founders: Vec<&Hello>) -> BootstrapPlan {
             addresses: hello.addresses.clone(),
         })
         .collect();
+
     let ids: Vec<NodeId> = members.iter().map(|member| member.id).collect();
     BootstrapPlan {
         cluster_id: cluster_id(founders.iter().map(|hello| (hello.name.0.as_str(), hello.directory))),
@@ -236,12 +257,14 @@ fn build_plan(mine: &Hello, mut founders: Vec<&Hello>) -> BootstrapPlan {
 fn cluster_id<'a>(founders: impl Iterator<Item = (&'a str, DirectoryId)>) -> String {
     let mut sorted: Vec<(&str, DirectoryId)> = founders.collect();
     sorted.sort_unstable();
+
     let mut bytes = Vec::new();
     for (name, directory) in sorted {
         bytes.extend_from_slice(&(name.len() as u64).to_le_bytes());
         bytes.extend_from_slice(name.as_bytes());
         bytes.extend_from_slice(&directory.0);
     }
+
     format!("{:032x}", xxhash_rust::xxh3::xxh3_128(&bytes))
 }
 

@@ -46,13 +46,16 @@ impl InvariantChecker {
         if self.previous.as_ref().is_some_and(|before| before.applied == state.applied) {
             return Vec::new();
         }
+
         let mut all = check_members(state);
         if self.access_revision.replace(state.access_revision) != Some(state.access_revision) {
             all.extend(access_names_are_unique(state));
         }
+
         if let Some(before) = &self.previous {
             all.extend(check_transition(before, state));
         }
+
         self.previous = Some(ClusterState {
             applied: state.applied,
             time: state.time,
@@ -61,6 +64,7 @@ impl InvariantChecker {
             departed: state.departed.clone(),
             ..ClusterState::default()
         });
+
         all
     }
 }
@@ -100,11 +104,13 @@ pub fn members_are_distinct(state: &ClusterState) -> Vec<Violation> {
     if names.len() == staying().count() && directories.len() == count {
         return Vec::new();
     }
+
     let detail = format!(
         "{count} members, {} distinct names among those not leaving, {} distinct directories",
         names.len(),
         directories.len()
     );
+
     vec![violation("members_are_distinct", detail)]
 }
 
@@ -127,15 +133,18 @@ pub fn placement_names_members(state: &ClusterState) -> Vec<Violation> {
     let expected: BTreeSet<PartitionId> = (0..partitions).map(PartitionId).collect();
     let placed: BTreeSet<PartitionId> = state.placement.keys().copied().collect();
     let mut all = Vec::new();
+
     if expected != placed {
         all.push(violation("placement_names_members", format!("{} of {partitions} partitions placed", placed.len())));
     }
+
     for (partition, replicas) in &state.placement {
         let set: BTreeSet<NodeId> = replicas.iter().copied().collect();
         if set.is_empty() || set.len() != replicas.len() || set.iter().any(|n| !state.members.contains_key(n)) {
             all.push(violation("placement_names_members", format!("partition {partition} on {replicas:?}")));
         }
     }
+
     for (partition, former) in &state.moving {
         let replicas = state.replicas_of(*partition);
         if former.iter().any(|node| replicas.contains(node) || !state.members.contains_key(node)) {
@@ -143,6 +152,7 @@ pub fn placement_names_members(state: &ClusterState) -> Vec<Violation> {
             all.push(violation("placement_names_members", detail));
         }
     }
+
     all
 }
 
@@ -153,9 +163,11 @@ pub fn access_names_are_unique(state: &ClusterState) -> Vec<Violation> {
     if names.len() != state.policies.len() {
         all.push(violation("access_names_are_unique", "two policies share a name".to_owned()));
     }
+
     if state.users.iter().any(|(name, user)| *name != user.username) {
         all.push(violation("access_names_are_unique", "a user is stored under a key that is not its name".to_owned()));
     }
+
     all
 }
 

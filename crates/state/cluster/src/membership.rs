@@ -21,20 +21,25 @@ impl ClusterState {
         if let Some((holder, _)) = self.members.iter().find(|(id, m)| **id != node && m.directory == directory) {
             return Err(ClusterRefusal::DirectoryTaken { node: *holder });
         }
+
         let member = self.members.get_mut(&node).ok_or(ClusterRefusal::UnknownMember { node })?;
         if member.leaving {
             return Err(ClusterRefusal::Leaving { node });
         }
+
         if member.incarnation != after {
             return Err(ClusterRefusal::NotTheLast { last: member.incarnation });
         }
+
         if let Some(incarnation) = member.live_incarnation().filter(|_| member.directory != directory) {
             return Err(ClusterRefusal::StillAlive { incarnation });
         }
+
         member.retired = member.incarnation;
         member.incarnation = Incarnation(member.incarnation.0.saturating_add(1));
         member.directory = directory;
         member.addresses = addresses;
+
         let incarnation = member.incarnation;
         self.liveness.clear_node(node);
         Ok(ClusterOutcome::Registered { incarnation })
@@ -57,11 +62,13 @@ impl ClusterState {
         if !known || replicas.is_empty() || distinct.len() != replicas.len() || !members {
             return Err(ClusterRefusal::InvalidPlacement);
         }
+
         let before = self.placement.insert(partition, replicas).unwrap_or_default();
         let after = self.replicas_of(partition);
         if before == after {
             return Ok(ClusterOutcome::Unchanged);
         }
+
         if before.iter().copied().collect::<BTreeSet<_>>() != distinct {
             // Former replicas may still vote, so they must keep their data until the group confirms the new placement.
             let former = self.moving.entry(partition).or_default();
@@ -71,6 +78,7 @@ impl ClusterState {
                 inboxes.arrived.remove(&partition);
             }
         }
+
         Ok(ClusterOutcome::Done)
     }
 
@@ -90,20 +98,25 @@ impl ClusterState {
                 (false, false) => {}
             }
         }
+
         match replaced {
             Some((_, Some(incarnation))) => return Err(ClusterRefusal::StillAlive { incarnation }),
             Some((node, None)) if !self.has_registered(node) => return Err(ClusterRefusal::NameTaken { node }),
             _ => {}
         }
+
         if self.members.len() >= MEMBERS_MAX {
             return Err(limit_reached(MEMBERS_MAX));
         }
+
         let highest = self.members.keys().chain(self.departed.keys()).max().map_or(0, |node| node.0);
         let node = NodeId(highest.saturating_add(1));
         self.members.insert(node, Member::new(name, directory, addresses, self.real_now()));
+
         if let Some((former, _)) = replaced {
             self.mark_leaving(former);
         }
+
         Ok(ClusterOutcome::MemberAdded { node })
     }
 
@@ -123,13 +136,16 @@ impl ClusterState {
         if self.departed.contains_key(&node) {
             return Ok(ClusterOutcome::Unchanged);
         }
+
         let member = self.members.get(&node).ok_or(ClusterRefusal::UnknownMember { node })?;
         if member.leaving {
             return Ok(ClusterOutcome::Unchanged);
         }
+
         if self.members.values().filter(|member| !member.leaving).count() == 1 {
             return Err(ClusterRefusal::LastMember);
         }
+
         self.mark_leaving(node);
         Ok(ClusterOutcome::Done)
     }
@@ -138,17 +154,21 @@ impl ClusterState {
         if self.departed.contains_key(&node) {
             return Ok(ClusterOutcome::Unchanged);
         }
+
         let member = self.members.get(&node).ok_or(ClusterRefusal::UnknownMember { node })?;
         let held = self.placement.keys().filter(|partition| self.must_keep_replica(**partition, node)).count();
         if held > 0 {
             return Err(ClusterRefusal::HoldsReplicas { partitions: u16::try_from(held).unwrap_or(u16::MAX) });
         }
+
         if let Some(incarnation) = member.live_incarnation() {
             return Err(ClusterRefusal::StillAlive { incarnation });
         }
+
         if self.members.len() == 1 {
             return Err(ClusterRefusal::LastMember);
         }
+
         self.departed.insert(node, member.retired);
         self.members.remove(&node);
         self.liveness.clear_node(node);
@@ -161,9 +181,11 @@ impl ClusterState {
         if !self.members.contains_key(&node) {
             return Err(ClusterRefusal::UnknownMember { node });
         }
+
         if self.access.draining.contains(&node) {
             return Ok(ClusterOutcome::Unchanged);
         }
+
         let serves = |(other, member): (&NodeId, &crate::Member)| {
             *other != node
                 && member.live_incarnation().is_some()
@@ -173,6 +195,7 @@ impl ClusterState {
         if !self.members.iter().any(serves) {
             return Err(ClusterRefusal::LastMember);
         }
+
         self.access.draining.insert(node);
         Ok(ClusterOutcome::Done)
     }
@@ -181,6 +204,7 @@ impl ClusterState {
         if self.inbox_groups.is_some() || !self.members.keys().all(|node| asked.contains(node)) {
             return ClusterOutcome::Unchanged;
         }
+
         let groups = InboxGroup::all(self.facts.as_ref().map_or(0, |facts| facts.partitions));
         let first_voters =
             groups.map(|group| (group, self.replicas_of(group.placement_partition()).to_vec())).collect();
@@ -196,6 +220,7 @@ impl ClusterState {
         if BTreeSet::from_iter(replicas) != BTreeSet::from_iter(self.replicas_of(partition)) {
             return ClusterOutcome::Unchanged;
         }
+
         if let Some(inboxes) = self.inbox_groups.as_mut().filter(|_| partition.0 < InboxGroup::COUNT_MAX) {
             inboxes.first_voters.retain(|begun, _| GroupId::inbox_group(*begun) != group);
             if self.moving.contains_key(&partition) && inboxes.arrived.remove(&partition).is_none() {
@@ -203,6 +228,7 @@ impl ClusterState {
                 return ClusterOutcome::Done;
             }
         }
+
         self.moving.remove(&partition);
         ClusterOutcome::Done
     }
@@ -270,6 +296,7 @@ impl ClusterState {
             // The directory was either moved or copied. If it was copied, the original may still be in use.
             return Err(ClusterRefusal::StillAlive { incarnation });
         }
+
         let outcome = self.register(node, directory, addresses, after)?;
         self.liveness.processes.insert(node, process);
         Ok(outcome)

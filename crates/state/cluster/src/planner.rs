@@ -49,12 +49,15 @@ impl PlacementLoad {
             else {
                 break;
             };
+
             set.push(next);
         }
+
         set.sort_by_key(|node| (self.leader_counts[*node], *node));
         if let Some(leader) = set.first() {
             self.leader_counts[*leader] += 1;
         }
+
         for (place, node) in set.iter().enumerate() {
             self.replica_counts[*node] += 1;
             for other in set.iter().take(place) {
@@ -62,6 +65,7 @@ impl PlacementLoad {
                 self.shared_partitions[*other][*node] += 1;
             }
         }
+
         set
     }
 }
@@ -77,6 +81,7 @@ fn balance_leaders(sets: &mut [Vec<usize>], nodes: usize) {
             }
         }
     }
+
     for set in sets {
         if let Some((_, followers)) = set.split_first_mut() {
             followers.sort_unstable();
@@ -91,6 +96,7 @@ pub(crate) fn find_leader_transfer_chain(sets: &[Vec<usize>], nodes: usize) -> O
     for leader in sets.iter().filter_map(|set| set.first()) {
         led[*leader] += 1;
     }
+
     let mut heavy: Vec<usize> = (0..nodes).collect();
     heavy.sort_by_key(|node| (std::cmp::Reverse(led[*node]), *node));
     for start in heavy {
@@ -101,6 +107,7 @@ pub(crate) fn find_leader_transfer_chain(sets: &[Vec<usize>], nodes: usize) -> O
             if led[from] + 2 <= led[start] {
                 return Some(trace_chain(from, start, &reached));
             }
+
             for (partition, set) in sets.iter().enumerate().filter(|(_, set)| set.first() == Some(&from)) {
                 for node in set.iter().skip(1) {
                     if *node != start && !reached.contains_key(node) {
@@ -111,6 +118,7 @@ pub(crate) fn find_leader_transfer_chain(sets: &[Vec<usize>], nodes: usize) -> O
             }
         }
     }
+
     None
 }
 
@@ -122,6 +130,7 @@ fn trace_chain(end: usize, start: usize, reached: &BTreeMap<usize, (usize, usize
         chain.push((*partition, node));
         node = *from;
     }
+
     chain
 }
 

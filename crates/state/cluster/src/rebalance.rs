@@ -51,6 +51,7 @@ impl<'a> Layout<'a> {
             may_receive: m.live_incarnation().is_some() && !m.leaving,
             must_leave: m.leaving,
         };
+
         Layout {
             nodes: state.members().iter().map(|(node, member)| (*node, standing(member))).collect(),
             placement: state.placement(),
@@ -89,6 +90,7 @@ impl<'a> Layout<'a> {
                 None if next.is_empty() || self.has_future_candidate(&next) => return None,
                 None => {}
             }
+
             Some((*partition, next))
         })
     }
@@ -111,6 +113,7 @@ impl<'a> Layout<'a> {
             if shared == 0 {
                 return None;
             }
+
             // Try the last replica first, so that the preferred leader moves only if necessary.
             (0..replicas.len()).rev().find_map(|place| {
                 let mut next = replicas.clone();
@@ -126,6 +129,7 @@ impl<'a> Layout<'a> {
     fn balance_replicas(&self) -> Option<Move> {
         let mut receivers: Vec<NodeId> = self.eligible_nodes().collect();
         receivers.sort_by_key(|node| (self.replica_count(*node), *node));
+
         let mut givers = receivers.clone();
         givers.sort_by_key(|node| (std::cmp::Reverse(self.replica_count(*node)), *node));
         for to in &receivers {
@@ -138,11 +142,13 @@ impl<'a> Layout<'a> {
                     let moves = !replicas.contains(to) && self.zone_conflicts(&next) <= self.zone_conflicts(replicas);
                     moves.then_some((place == 0, *partition, next))
                 });
+
                 if let Some((_, partition, next)) = movable.min_by_key(|(leads, partition, _)| (*leads, *partition)) {
                     return Some((partition, next));
                 }
             }
         }
+
         None
     }
 
@@ -153,6 +159,7 @@ impl<'a> Layout<'a> {
         let sets: Vec<Vec<usize>> =
             self.placement.values().map(|replicas| replicas.iter().filter_map(place).collect()).collect();
         let chain = planner::find_leader_transfer_chain(&sets, nodes.len())?;
+
         // Apply the last transfer in the chain of leader changes first, so that leadership always moves to a node that
         // leads no more partitions than the old leader.
         let (set, to) = *chain.first()?;
@@ -204,6 +211,7 @@ impl<'a> Layout<'a> {
                 None => (None, *node),
             })
             .collect();
+
         replicas.len() - zones.len()
     }
 }

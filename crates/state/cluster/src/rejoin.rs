@@ -57,9 +57,11 @@ impl RejoinRequest {
             let remade = state.predecessor() == Some(self.cluster_id.as_str());
             return remade.then(|| RejoinRejection::Remade { cluster_id: facts.cluster_id.clone() });
         }
+
         if state.has_departed(self.node) {
             return Some(RejoinRejection::Departed);
         }
+
         let member = state.member(self.node).filter(|member| member.directory == self.directory)?;
         let known = state.last_process(self.node).filter(|known| known.number != self.process.number);
         let is_older = known.is_some_and(|known| self.process.starts <= known.starts);
@@ -68,6 +70,7 @@ impl RejoinRequest {
             let heard_ms = heard_ms(Owner { node: self.node, incarnation: member.live_incarnation()? })?;
             (heard_ms < state.longest_lease_ms().into()).then_some(RejoinRejection::InUse { heard_ms })
         });
+
         // If the data directory is a copy of one that another process is using, it is also outdated. Report `InUse`,
         // which is the more helpful error.
         in_use.or_else(|| (is_older || acknowledged.iter().any(lacks)).then_some(RejoinRejection::OldDirectory))

@@ -59,6 +59,7 @@ impl RestoreStep {
             RestoredItem::RevocationList(_) => formats::REVOCATION_LISTS,
             _ => formats::RESTORES,
         });
+
         versions.max().unwrap_or(formats::RESTORES)
     }
 }

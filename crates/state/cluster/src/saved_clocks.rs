@@ -72,6 +72,7 @@ impl SavedClocks {
                     || deviates(saved.time.0, current.time.0)
             })
         };
+
         elapsed >= SAVE_INTERVAL_MS
             || deviates(self.at.wall_ms, current.at.wall_ms)
             || current.readings.iter().any(has_changed)

@@ -115,6 +115,7 @@ impl ClusterState {
             let ClusterChange::Form(founding) = change else { return Err(ClusterRefusal::NotFormed) };
             return self.bootstrap(*founding);
         };
+
         let now = self.real_now();
         let max = self.policies_max();
         match change {
@@ -178,10 +179,12 @@ impl ClusterState {
             offline_record_keep_s: founding.offline_record_keep_s,
             formed_at: self.time,
         });
+
         for founder in founding.members {
             let member = Member::new(founder.name, founder.directory, founder.addresses, joined_at);
             self.members.insert(founder.id, member);
         }
+
         self.placement = founding.placement;
         self.users = founding.users.into_iter().map(|user| (user.username.clone(), user)).collect();
         self.policies = founding.policies;
@@ -370,6 +373,7 @@ impl ClusterState {
             let tags = rules.chain(tokens).map(|end| end.tag).chain(mutes.map(|mute| mute.tag));
             self.written_offsets.keep(tags, &self.real_time);
         }
+
         self.real_time.record_offset(self.time, ahead_ms);
     }
 
@@ -381,6 +385,7 @@ impl ClusterState {
             self.written_offsets.deadline(end, &self.real_time) <= self.time
                 && (is_fixed || end.at.unix_ms() <= self.time.0)
         };
+
         if self.access.remove_ended(has_ended) {
             self.access_revision += 1;
         }

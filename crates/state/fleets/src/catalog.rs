@@ -69,6 +69,7 @@ impl Catalog {
         self.revision = revision;
         self.request_pass();
         self.fleets.retain(|known| fleets.iter().any(|fleet| fleet.name == known.fleet.name));
+
         let passes_left = self.passes_left;
         for fleet in fleets {
             if let Some(known) = self.fleets.iter_mut().find(|known| known.fleet.name == fleet.name) {
@@ -142,11 +143,13 @@ impl Catalog {
         if user.is_none() && properties.is_none() {
             return selected;
         }
+
         for KnownFleet { fleet: Fleet { selector, .. }, slot, .. } in &self.fleets {
             if selector.matches(client_id, user, properties) {
                 selected.insert(*slot);
             }
         }
+
         selected
     }
 }

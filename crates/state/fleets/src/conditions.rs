@@ -67,6 +67,7 @@ impl Evidence<'_> {
         if self.published_ms_ago.is_some_and(|ms| ms < duration_ms) {
             return Verdict::Clear(ClearReason::Resolved);
         }
+
         let clear = Verdict::Clear(ClearReason::Disconnected);
         match self.connection {
             Some(Connection { ended: None, .. }) => Verdict::Keep(None),

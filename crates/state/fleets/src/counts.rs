@@ -104,11 +104,13 @@ impl FleetSummaries {
                 offline: a.offline + b.offline,
                 never_connected: a.never_connected + b.never_connected,
             });
+
             for (sum, part) in sum.rules.values_mut().zip(part.rules.values()) {
                 sum.device_alerts = sum.device_alerts.plus(part.device_alerts);
                 sum.fleet_alerts = sum.fleet_alerts.plus(part.fleet_alerts);
             }
         }
+
         (self.revision == other.revision).then_some(self)
     }
 }

@@ -35,6 +35,7 @@ fn next_stage(known: &KnownRule, mutes: &[Mute], reading: Reading, at: ClusterTi
             Stage::Open { muted: muted || alerts.muted == alerts.open }
         };
     };
+
     if !reading.devices.is_share_below(below_basis_points) {
         Stage::Healthy
     } else if known.fleet_alert.is_some() || known.breached_since.is_some_and(|since| known.deadline(since) <= at) {
@@ -70,14 +71,17 @@ pub(crate) fn evaluate(rules: &mut Rules, at: ClusterTime, readings: Vec<(String
     if at <= rules.evaluated_at {
         return;
     }
+
     rules.evaluated_at = at;
     for (name, mut reading) in readings {
         let found = rules.all.iter_mut().find(|known| known.ended.is_none() && known.rule.name == name);
         let Some(known) = found else { continue };
         let stage = next_stage(known, &rules.mutes, reading, at);
         reading.alerts.open = reading.alerts.open.max(peak(known));
+
         let since = known.breached_since.unwrap_or(latest_start(known.rule.condition, cx.directory.now()));
         known.breached_since = (stage != Stage::Healthy).then_some(since);
+
         let open = known.fleet_alert.take().map(|(alert, _)| alert);
         if let Stage::Open { muted } = stage {
             let mut alert = open.unwrap_or_else(|| known.open(&mut rules.last_alert, since, cx.directory));

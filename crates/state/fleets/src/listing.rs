@@ -71,10 +71,12 @@ impl Lookahead {
     pub fn read_page<Q: ListQuery>(&mut self, query: &Q, source: &impl ListSource) -> Option<Page<Q::Item>> {
         for attempt in 0..ATTEMPTS_MAX {
             let mut page = source.read(|state, directory| query.start(state, directory))?;
+
             // A caller that requests a page again expects to see what is new on it.
             if attempt > 0 || self.position.is_none() || page.after <= self.position {
                 self.scan(query, source, page.after.as_ref(), page.limit, attempt > 0)?;
             }
+
             self.position.clone_from(&page.after);
             let first = self.keys.partition_point(|key| !key.is_after(page.after.as_ref()));
             for key in &self.keys[first..] {
@@ -85,11 +87,13 @@ impl Lookahead {
                     page.insert(key.rank, key.client_id.as_str(), item);
                 }
             }
+
             if self.reaches_end || page.has_overflowed() {
                 page.total += self.total as u64;
                 return Some(page);
             }
         }
+
         None
     }
 
@@ -102,11 +106,13 @@ impl Lookahead {
         is_retry: bool,
     ) -> Option<()> {
         let members = source.read(|state, _| state.members.devices.len())?;
+
         // Most callers read only the first page.
         let ahead = if after.is_some() || is_retry { members.max(self.total) / SCANS_PER_LIST } else { 0 };
         let capacity = limit + ahead.max(DEVICES_PER_CHUNK);
         let mut keys = Vec::<SortKey>::new();
         let mut chunk = Vec::<SortKey>::new();
+
         let mut position = None::<ClientId>;
         let mut first_dropped = None::<SortKey>;
         let mut total = 0;
@@ -115,14 +121,17 @@ impl Lookahead {
             total += chunk.len();
             chunk.retain(|key| key.is_after(after) && first_dropped.as_ref().is_none_or(|dropped| key < dropped));
             keys.append(&mut chunk);
+
             if keys.len() >= 2 * capacity {
                 first_dropped = Some(keys.select_nth_unstable(capacity).1.clone());
                 keys.truncate(capacity);
             }
+
             if position.is_none() {
                 break;
             }
         }
+
         keys.sort_unstable();
         keys.shrink_to_fit();
         self.keys = keys;

@@ -85,6 +85,7 @@ impl FleetState {
             let counts = known.is_ready().then(|| self.members.counts.get(&known.slot).copied().unwrap_or_default());
             fleets.insert(known.fleet.name.clone(), FleetSummary { counts, rules: BTreeMap::new() });
         }
+
         for known in self.rules.current() {
             let Some(fleet) = fleets.get_mut(&known.rule.fleet) else { continue };
             let fleet_alerts = known.fleet_alert.map(|(alert, _)| AlertCounts { open: 1, muted: alert.muted.into() });
@@ -92,6 +93,7 @@ impl FleetState {
                 RuleSummary { device_alerts: known.device_alerts, fleet_alerts: fleet_alerts.unwrap_or_default() };
             fleet.rules.insert(known.rule.name.clone(), summary);
         }
+
         FleetSummaries { revision: self.revision(), fleets }
     }
 
@@ -104,6 +106,7 @@ impl FleetState {
         let fleets = self.catalog.fleets.iter().filter(|known| !is_retired && selected.contains(known.slot));
         let mut fleets: Vec<String> = fleets.map(|known| known.fleet.name.clone()).collect();
         fleets.sort_unstable();
+
         let alerts = device.iter().flat_map(|device| device.alerts()).filter_map(|alert| {
             Some(self.rules.get(alert.rule)?.describe(alert, AlertSubject::Device(client_id.clone()), directory))
         });
@@ -202,6 +205,7 @@ impl ListQuery for AlertQuery {
                 page.offer(alert.number.into(), "", || known.describe(alert, AlertSubject::Fleet(*reading), directory));
             }
         }
+
         page
     }
 
@@ -215,6 +219,7 @@ impl ListQuery for AlertQuery {
         if !state.rules.current().any(|known| known.device_alerts.open > 0 && self.selects_rule(known)) {
             return None;
         }
+
         state.members.visit(after, DEVICES_PER_CHUNK, |client_id, device| {
             for alert in device.alerts() {
                 if state.rules.get(alert.rule).is_some_and(|known| self.selects(known, alert)) {
@@ -245,6 +250,7 @@ impl Selector {
                     }
                 })
             })?;
+
             if after.is_none() || self.terms() == 0 {
                 return Some(self);
             }

@@ -18,22 +18,27 @@ impl FleetState {
         if !self.is_active() {
             return Vec::new();
         }
+
         let FleetState { mut catalog, mut rules, members, .. } = self;
+
         // The new cluster has its own revisions.
         catalog.revision = 0;
         catalog.invalidate();
         catalog.former.iter_mut().for_each(|(_, until)| *until = until.shifted(shift_ms));
         rules.evaluated_at = ClusterTime(0);
+
         for known in &mut rules.all {
             known.outages = Default::default();
             known.created_at = known.created_at.shifted(shift_ms);
             known.breached_since = known.breached_since.map(|since| since.shifted(shift_ms));
         }
+
         let mut commands = vec![FleetCommand::RestoreDefinitions { catalog, rules }];
         let notable = members.devices.into_iter().filter(|(_, device)| {
             device.is_retired || device.symptoms.is_some() || device.recent != RecentDisconnects::default()
         });
         let mut notable = notable.peekable();
+
         let mut part = 0;
         while notable.peek().is_some() {
             let mut devices = Vec::new();
@@ -49,12 +54,15 @@ impl FleetState {
                     symptoms.silence = None;
                     bytes += 32 * symptoms.alerts.len() + 8 * symptoms.disconnects.len();
                 }
+
                 bytes += client_id.as_str().len();
                 devices.push((client_id, device));
             }
+
             part += 1;
             commands.push(FleetCommand::RestoreDevices { part, devices });
         }
+
         commands
     }
 }

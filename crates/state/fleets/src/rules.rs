@@ -76,9 +76,11 @@ impl Rules {
                 None => known.end(ClearReason::RuleDeleted, cx),
             }
         }
+
         for rule in rules {
             let Some(fleet) = catalog.get(&rule.fleet) else { continue };
             self.last_key = self.last_key.saturating_add(1);
+
             let not_before = self.resumed_at.map_or(ClusterTime(0), |at| at.plus_ms(grace_ms(&rule)));
             self.all.push(KnownRule {
                 key: self.last_key,

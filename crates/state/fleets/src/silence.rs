@@ -30,6 +30,7 @@ impl Period {
             Activity::Quiet(_) => now,
             Activity::Closed { at_ms, .. } => convert(at_ms),
         };
+
         Period { activity, since, through, has_published: report.has_published, revision: batch.revision }
     }
 
@@ -56,6 +57,7 @@ impl Period {
             _ if *is_publishing => return,
             _ => {}
         }
+
         let new = || Box::new(Silence { since: self.since, through: self.since, ..Silence::default() });
         silence.get_or_insert_with(new).add(self, current);
     }
@@ -90,6 +92,7 @@ impl Silence {
         } else {
             self.absence_ms = self.absence_ms.max(gap_ms);
         }
+
         match period.activity {
             Activity::Quiet(epoch) if Some(epoch) == current => self.watched = Some((epoch, period.revision)),
             Activity::Publishing(epoch) | Activity::Closed { epoch, .. } if Some(epoch) == current => {
@@ -97,6 +100,7 @@ impl Silence {
             }
             _ => {}
         }
+
         if matches!(period.activity, Activity::Closed { .. }) {
             self.closed_at = self.closed_at.max(Some(period.through));
         }

@@ -134,6 +134,7 @@ impl FleetState {
             }
             FleetCommand::RestoreDefinitions { .. } | FleetCommand::RestoreDevices { .. } => {}
         }
+
         FleetOutcome::Applied
     }
 
@@ -146,6 +147,7 @@ impl FleetState {
         if definitions.revision <= self.revision() {
             return;
         }
+
         self.catalog.define(definitions.revision, definitions.fleets, cx.directory.now());
         self.rules.define(definitions.rules, &self.catalog, cx);
         self.rules.mutes = definitions.mutes;
@@ -172,6 +174,7 @@ impl FleetState {
         if !self.catalog.is_scanning() {
             return;
         }
+
         let limit = self.step_size();
         let clients = cx.directory.clients(self.catalog.cursor.as_ref(), limit);
         let definitions = (&self.catalog, &mut self.rules);
@@ -181,6 +184,7 @@ impl FleetState {
                 return;
             }
         }
+
         if clients.len() < limit {
             self.catalog.finish_pass();
             self.rules.all.retain(|known| known.ended.is_none() || known.device_alerts.open > 0);
@@ -200,9 +204,11 @@ impl FleetState {
     fn report(&mut self, batch: &ActivityBatch, cx: &mut Context<'_>) {
         let directory = cx.directory;
         self.report_numbers.retain(|owner, _| !directory.is_fenced(*owner));
+
         if directory.is_fenced(batch.owner) || self.report_numbers.get(&batch.owner) >= Some(&batch.number) {
             return;
         }
+
         self.report_numbers.insert(batch.owner, batch.number);
         for report in &batch.reports {
             self.update(&report.client_id, Cause::Reported(Period::of(report, batch, directory.now())), cx);
@@ -215,6 +221,7 @@ impl FleetState {
         if batch.revision > self.revision() || self.catalog.is_scanning() {
             return;
         }
+
         batch.reports.retain(|ActivityReport { client_id, activity, .. }| {
             let is_tracked = self.members.devices.contains_key(client_id);
             let known = directory.connection(client_id).map(|connection| connection.epoch);
@@ -237,6 +244,7 @@ impl FleetState {
                 count += 1;
             }
         }
+
         FleetOutcome::Retired { count, next }
     }
 
@@ -259,6 +267,7 @@ impl FleetState {
         if self.awaits_resume {
             return vec![FleetCommand::Resume];
         }
+
         let mut commands = Vec::new();
         let now = directory.now();
         let unix_ms = directory.unix_ms(now);
@@ -268,9 +277,11 @@ impl FleetState {
         {
             commands.push(FleetCommand::Tick { through: now });
         }
+
         if self.catalog.is_scanning() {
             commands.push(FleetCommand::Scan { through: now });
         }
+
         commands
     }
 

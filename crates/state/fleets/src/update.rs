@@ -82,15 +82,18 @@ impl Members {
         let mut last = None;
         for &(client_id, connection) in clients {
             while known.next_if(|(id, _)| *id < client_id).is_some() {}
+
             let device = known.next_if(|(id, _)| *id == client_id).map(|(_, device)| device);
             let derived = (&mut self.counts, &mut self.timers);
             let edit = update_device(derived, (catalog, rules), (client_id, device), connection, cause, cx);
             edits.extend(edit.map(|edit| (client_id, edit)));
             last = Some(client_id);
+
             if cx.changes.len() >= changes_max {
                 break;
             }
         }
+
         edits.into_iter().for_each(|(client_id, edit)| self.edit(client_id, edit));
         last
     }
@@ -120,6 +123,7 @@ impl Members {
                 return Some(client_id.clone());
             }
         }
+
         None
     }
 }
@@ -134,6 +138,7 @@ fn update_device(
 ) -> Option<Edit> {
     let directory = cx.directory;
     let properties = directory.properties(client_id);
+
     // One log entry disconnects all clients of a failed node, so it must not match each against every pattern.
     let selected = match &known {
         _ if cause == Cause::Changed || catalog.is_scanning() => {
@@ -142,6 +147,7 @@ fn update_device(
         Some(known) => known.fleets,
         None => FleetSet::default(),
     };
+
     let (state, since) = match connection {
         Some(Connection { ended: None, since, .. }) => (DeviceState::Online, since),
         Some(Connection { since, .. }) => (DeviceState::Offline, since),
@@ -150,6 +156,7 @@ fn update_device(
     if state == DeviceState::Offline && (selected.is_empty() || cause == Cause::Retired) {
         cx.oldest_released = earlier(cx.oldest_released, Some(since));
     }
+
     let mut added = None;
     let device = match known {
         None if selected.is_empty() && !matches!(cause, Cause::Reported(_)) => return None,
@@ -170,12 +177,14 @@ fn update_device(
     let mut evidence = Evidence { now: directory.now(), connection, elapsed_through: None, published_ms_ago: None };
     let current = connection.filter(|it| it.ended.is_none()).map(|it| it.epoch);
     device.is_publishing &= current.is_some();
+
     match cause {
         Cause::Changed | Cause::Disconnected | Cause::Retired => {}
         Cause::Tick { through } => evidence.elapsed_through = Some(through),
         Cause::Reported(period) => {
             period.record(&mut symptoms.silence, &mut device.is_publishing, current);
             evidence.published_ms_ago = period.published_ms_ago(evidence.now);
+
             if matches!(period.activity, Activity::Closed { is_by_cluster: false, .. }) {
                 device.recent.record(evidence.now);
                 let position = symptoms.disconnects.partition_point(|at| *at <= period.through);
@@ -183,11 +192,14 @@ fn update_device(
             }
         }
     }
+
     if let Some(silence) = &mut symptoms.silence {
         silence.watched.take_if(|(epoch, revision)| Some(*epoch) != current || *revision != catalog.revision);
     }
+
     symptoms.silence.take_if(|silence| silence.watched.is_none() && !has_silent_rule(rules, device.fleets));
     trim_disconnects(&mut symptoms.disconnects, rules, device.fleets, evidence.now);
+
     let due = apply_rules(rules, (client_id, &*device), &mut symptoms, &evidence, cx);
     device.symptoms = (symptoms != Symptoms::default()).then(|| Box::new(symptoms));
 
@@ -222,38 +234,47 @@ fn apply_rules(
         if let Some(alert) = &open {
             known.device_alerts.adjust(alert.muted, -1);
         }
+
         let mut verdict = match known.ended {
             Some(reason) => Verdict::Clear(reason),
             None if device.is_retired => Verdict::Clear(ClearReason::Retired),
             None if !device.fleets.contains(known.slot) => Verdict::Clear(ClearReason::LeftFleet),
             None => evidence.judge(known, symptoms, open.is_some()),
         };
+
         if let Verdict::Raise { since } = verdict {
             open = Some(known.open(&mut rules.last_alert, since, cx.directory));
             verdict = evidence.judge(known, symptoms, true);
         }
+
         if let Verdict::Keep(until) = verdict {
             due = earlier(due, until);
         }
+
         let Some(mut alert) = open else { continue };
         if let Verdict::Clear(reason) = verdict {
             known.close(alert, subject(), reason, cx);
+
             // After an HTTP publish, a quiet connection needs a new timer, because its node reports nothing more.
             if reason == ClearReason::Resolved
                 && let Verdict::Keep(until) = evidence.judge(known, symptoms, false)
             {
                 due = earlier(due, until);
             }
+
             continue;
         }
+
         alert.muted = rules.mutes.iter().any(|mute| mute.covers(&known.rule, Some(client_id)));
         if !known.rule.group {
             known.announce(&mut alert, subject(), cx);
         }
+
         known.device_alerts.adjust(alert.muted, 1);
         symptoms.alerts.reserve_exact(1);
         symptoms.alerts.push(alert);
     }
+
     due
 }
 
@@ -266,6 +287,7 @@ fn trim_disconnects(times: &mut Vec<ClusterTime>, rules: &Rules, fleets: FleetSe
     if times.is_empty() {
         return;
     }
+
     let mut count_max = 0_usize;
     let mut window_ms = 0_u64;
     for known in rules.current().filter(|known| fleets.contains(known.slot)) {
@@ -274,6 +296,7 @@ fn trim_disconnects(times: &mut Vec<ClusterTime>, rules: &Rules, fleets: FleetSe
             window_ms = window_ms.max(known.rule.condition.duration_ms());
         }
     }
+
     times.retain(|at| rules.resumed_at.is_none_or(|resumed| resumed.0.abs_diff(at.0) >= AFTERMATH_MS));
     times.drain(..times.len().saturating_sub(count_max));
     times.retain(|at| now.since(*at) < window_ms);

@@ -105,6 +105,7 @@ pub fn validate_properties(properties: &[(String, String)]) -> Result<(), Invali
     if properties.len() > PROPERTIES_MAX {
         return Err(InvalidIdentity::TooManyProperties);
     }
+
     for (name, value) in properties {
         if !(1..=PROPERTY_NAME_BYTES_MAX).contains(&name.len()) || value.len() > PROPERTY_VALUE_BYTES_MAX {
             return Err(InvalidIdentity::PropertyLength);
@@ -113,5 +114,6 @@ pub fn validate_properties(properties: &[(String, String)]) -> Result<(), Invali
             return Err(InvalidIdentity::PropertyCharacter);
         }
     }
+
     Ok(())
 }

@@ -56,10 +56,12 @@ impl IdentityState {
                 IdentityChange::Restore(identity) => self.insert(&client_id, identity),
                 IdentityChange::Delete => self.remove(&client_id),
             });
+
             if was_enabled && !self.is_enabled(&client_id) {
                 applied.revoked.push(client_id);
             }
         }
+
         applied
     }
 
@@ -79,6 +81,7 @@ impl IdentityState {
             (Precondition::Present, None) => return IdentityOutcome::NotFound,
             _ => {}
         }
+
         let identity = update.resolve(stored, now_ms);
         let growth = size(client_id, Some(&identity)).saturating_sub(size(client_id, stored));
         if stored == Some(&identity) {
@@ -133,6 +136,7 @@ impl IdentityState {
         let mut matching = following
             .take_while(|(client_id, _)| client_id.as_str().starts_with(prefix))
             .skip(usize::try_from(query.skip).unwrap_or(usize::MAX));
+
         let mut identities = Vec::new();
         let mut bytes = 0;
         while identities.len() < query.limit as usize
@@ -142,6 +146,7 @@ impl IdentityState {
             bytes += identity.bytes(client_id.as_str());
             identities.push((client_id.clone(), identity.clone()));
         }
+
         IdentityPage { identities, has_more: matching.next().is_some(), total: self.by_client.len() as u64 }
     }
 

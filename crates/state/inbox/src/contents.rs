@@ -146,6 +146,7 @@ impl Operation {
             },
             _ => &[],
         };
+
         targets.iter().map(|(group, _)| *group)
     }
 
@@ -182,6 +183,7 @@ impl Operation {
         self.for_each_message(|message| {
             bytes += FIXED_BYTES + content_bytes(message) + NUMBER_BYTES * message.properties.user.len();
         });
+
         let beside_messages = match self {
             Operation::Attach(attach) => {
                 attach.client_id.as_str().len() + attach.username.len() + attach.identity.len()
@@ -223,6 +225,7 @@ impl Operation {
                 return FIXED_BYTES + publisher + accept + exports.exports.iter().map(Export::bytes).sum::<usize>();
             }
         };
+
         bytes + beside_messages
     }
 }
@@ -240,6 +243,7 @@ impl Export {
             | SpoolId::SourceDeadLetters(name) => NUMBER_BYTES + name.len(),
             SpoolId::MessageHistory | SpoolId::ConnectionHistory => 1,
         };
+
         FIXED_BYTES + self.record.0.len() + self.spools.iter().chain(&self.dropped).map(id_bytes).sum::<usize>()
     }
 }

@@ -89,9 +89,11 @@ impl UnreportedLosses {
         if !self.senders.contains(&sender) {
             self.of_batches.remove(&sender);
         }
+
         for loss in losses {
             self.of_batches.entry(sender).or_default().push(loss);
         }
+
         self.include_last_batch(sender);
     }
 

@@ -126,6 +126,7 @@ impl InboxState {
             connected: inbox.connection.is_some(),
             lag: inbox.count_shared(filter) as u32,
         });
+
         FilterSubscribers {
             filter: filter.to_string(),
             offline: users.offline.to_vec(),
@@ -173,6 +174,7 @@ fn page<T>(rows: impl Iterator<Item = T>, max: u32, bytes_of: fn(&T) -> usize) -
             break;
         }
     }
+
     page
 }
 

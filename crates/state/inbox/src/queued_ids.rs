@@ -75,6 +75,7 @@ mod tests {
         ids.record_will(2, &client_id, Some(&filter));
         assert!(ids.client_has(1, &client_id, Some(&filter)) && !ids.any_member_has(1, &filter));
         assert!(ids.any_member_has(2, &filter));
+
         let stored = rollcall_test_stored_bytes::encode(&ids);
         assert_eq!(stored, b"\x02\x01\x01c\x01\x01f\x02\x0aany-member\x01\x01f\x00\x00");
     }

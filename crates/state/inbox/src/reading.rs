@@ -33,6 +33,7 @@ impl InboxState {
             let missed_events = inbox.connection.as_ref().map_or(0, |connection| connection.missed_events);
             Page { missed_events, ..page(ask, items, inbox.queue.next()) }
         };
+
         let of_backlog = |backlog: &Backlog<()>| {
             page(ask, backlog.iter_from(ask.from).map(|(one, ())| (one.item(now), one.bytes)), backlog.next())
         };
@@ -81,6 +82,7 @@ impl InboxState {
                 attachments
             }),
         };
+
         ChangedAttachments { through: after.max(self.stored.index), attachments }
     }
 
@@ -127,6 +129,7 @@ impl InboxState {
         let mut routes: Vec<_> =
             routed.take(max).chain(self.routing.filters.conditional.routes_after(after).take(max)).collect();
         routes.extend(self.routing.filters.patterns.routes_after(after));
+
         routes.sort_by(|one, other| one.filter.cmp(&other.filter));
         routes.truncate(max);
         routes
@@ -151,6 +154,7 @@ impl InboxState {
             through = *index;
             routes.push(route.clone());
         }
+
         Some(RouteChanges { through: after.max(self.stored.index), routes })
     }
 
@@ -259,6 +263,7 @@ impl InboxState {
             let username = inbox.login.username().into();
             Some(Overflow { client_id, username, epoch: inbox.epoch, dropped })
         };
+
         self.queues.drops_to_report.iter().take(max).filter_map(overflow).collect()
     }
 
@@ -346,10 +351,13 @@ fn page(
             + size_of_val(item.subscription_ids.as_slice())
             + item.shared.as_deref().map_or(0, str::len)
             + item.relay.as_ref().map_or(0, |relay| recipients_bytes(&relay.0));
+
         if items.len() >= ask.max_messages as usize || (bytes > ask.max_bytes as usize && !items.is_empty()) {
             return Page { items, next: item.number, has_more: true, missed_events: 0 };
         }
+
         items.push(item);
     }
+
     Page { items, next: end.max(ask.from), has_more: false, missed_events: 0 }
 }

@@ -98,6 +98,7 @@ impl From<StoredRecipients<'_>> for Recipients {
                 return Recipients { plain, shared, choice, conditions, routes_index };
             }
         };
+
         Recipients { plain, shared, choice, ..Recipients::default() }
     }
 }
@@ -116,6 +117,7 @@ impl Serialize for Recipients {
             MemberChoice::Transferred => StoredChoice::Transferred,
             MemberChoice::Overflow => StoredChoice::Overflow,
         };
+
         StoredRecipients { plain, shared: Cow::Borrowed(shared), choice }.serialize(serializer)
     }
 }

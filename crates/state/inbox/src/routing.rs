@@ -53,13 +53,16 @@ impl Routing {
             if new.is_suspended && new.qos != QoS::AtMostOnce {
                 losses.add(Loss::of_client(LossReason::SubscriptionSuspended, &inbox.client_id), 1);
             }
+
             match inbox.position_of(new.filter()) {
                 Ok(at) => {
                     let old = &mut inbox.subscriptions[at];
                     new.retained_copy = new.retained_copy.or_else(|| old.retained_copy.take());
                     self.superseded_count -= old.superseded_count();
+
                     let is_routed = self.filters.conditional.has_route(&new) && self.filters.changes.is_empty();
                     new.remember_replaced(old, if is_routed { stored.routes_changed_at } else { stored.index });
+
                     if new.key() == old.key() {
                         self.filters.replace(slot, &inbox.client_id, Some((old, away_from)), Some((&new, away_from)));
                     } else {
@@ -67,6 +70,7 @@ impl Routing {
                         self.filters.replace(slot, &inbox.client_id, None, Some((&new, away_from)));
                         self.filters.replace(slot, &inbox.client_id, Some((old, away_from)), None);
                     }
+
                     *old = new;
                 }
                 Err(at) => {
@@ -75,9 +79,11 @@ impl Routing {
                 }
             }
         }
+
         // If the routes already existed, SUBACK need not wait for this entry to reach other nodes.
         let is_unchanged = self.filters.changes.len() == earlier_changes;
         self.record_route_changes(stored);
+
         let required = self.required_routes_index(stored, slot, subscriptions).filter(|_| is_unchanged);
         Some(Outcome::Subscribed(required.unwrap_or(stored.routes_changed_at)))
     }
@@ -96,6 +102,7 @@ impl Routing {
                 return None;
             }
         }
+
         Some(self.required_routes_index(stored, slot, subscriptions).unwrap_or(stored.routes_changed_at))
     }
 
@@ -139,6 +146,7 @@ impl Routing {
                 }
             }
         }
+
         Some(Outcome::Done)
     }
 
@@ -165,13 +173,16 @@ impl Routing {
             if let Some(announcements) = &mut stored.announcements {
                 announcements.record(&route, stored.index);
             }
+
             if route.count == 0 {
                 stored.round_robin_cursors.remove(split_condition(&route.filter).0);
             }
+
             self.route_window_bytes += route.filter.len();
             if let Some(oldest) = self.route_window.push(stored.index, route) {
                 self.route_window_bytes -= oldest.filter.len();
             }
+
             while self.route_window_bytes > WINDOW_BYTES_MAX
                 && let Some(oldest) = self.route_window.pop()
             {
@@ -192,8 +203,10 @@ impl Routing {
         if is_on == stored.announcements.is_some() || (is_on && stored.detached_at.is_some()) {
             return;
         }
+
         self.record_route_changes(stored);
         stored.announcements = is_on.then(|| Announcements::new(stored.routes_changed_at));
+
         if is_on {
             self.index_patterns(stored, true);
         } else {
@@ -206,6 +219,7 @@ impl Routing {
     pub(crate) fn index_patterns(&mut self, stored: &Snapshot, may_announce: bool) {
         let Some(announcements) = &stored.announcements else { return };
         self.filters.patterns = PatternIndex::with_announced(&announcements.patterns);
+
         for inbox in stored.inboxes.all().filter_map(|slot| stored.inboxes.get(slot)) {
             for subscribed in inbox.subscriptions.iter().filter(|one| one.may_fold()) {
                 let filter = &subscribed.joined;
@@ -232,11 +246,13 @@ impl Routing {
             if subscription.has_condition() || split_shared(filter).is_some() {
                 return None;
             }
+
             if subscription.qos != QoS::AtMostOnce {
                 let pattern = patterns.pattern_of(client_id, filter).filter(|pattern| patterns.is_announced(pattern));
                 required = required.max(announcements.required_index(pattern.as_deref().unwrap_or(filter)));
             }
         }
+
         Some(required)
     }
 

@@ -34,6 +34,7 @@ pub(crate) fn search_sessions(
             scan.add_match((number, inbox.client_id.as_str(), ""), (slot, inbox));
         }
     });
+
     let found = scan.finish(|(slot, inbox)| PersistentSession {
         client_id: inbox.client_id.clone(),
         username: inbox.login.username().into(),
@@ -44,6 +45,7 @@ pub(crate) fn search_sessions(
         expiry_s: inbox.expiry_s,
         expires_in_ms: inbox.connection.is_none().then(|| inbox.ends_at.since(now)),
     });
+
     InboxQueryResponse::FoundSessions(found, resume)
 }
 
@@ -62,6 +64,7 @@ pub(crate) fn search_subscriptions(
             }
         }
     });
+
     let found = scan.finish(|(inbox, subscription)| FoundSubscription {
         client_id: inbox.client_id.clone(),
         filter: subscription.filter().to_owned(),
@@ -71,6 +74,7 @@ pub(crate) fn search_subscriptions(
         is_connected: inbox.connection.is_some(),
         node: Some(inbox.node),
     });
+
     InboxQueryResponse::FoundSubscriptions(found, resume)
 }
 
@@ -88,9 +92,11 @@ fn scan_inboxes<'a, C>(
         if !inbox.has_expired(now) {
             visit(scan, slot, inbox);
         }
+
         if scan.is_exhausted() {
             return Some(inbox.client_id.clone());
         }
     }
+
     None
 }

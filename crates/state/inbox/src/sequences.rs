@@ -77,19 +77,23 @@ impl AppliedSequences {
         if stream.contains(record.number) {
             return false;
         }
+
         stream.used_at = index;
         stream.removed_before = stream.removed_before.max(record.removed_before);
         stream.young.remove_blocks_before(stream.removed_before);
         stream.old.remove_blocks_before(stream.removed_before);
+
         if stream.young.0.len() >= GENERATION_BLOCKS_MAX {
             stream.old = std::mem::take(&mut stream.young);
         }
+
         stream.young.insert(record.number);
         if self.0.len() > STREAMS_MAX
             && let Some(idle) = self.0.iter().min_by_key(|(_, stream)| stream.used_at).map(|(key, _)| key.clone())
         {
             self.0.remove(&idle);
         }
+
         true
     }
 }

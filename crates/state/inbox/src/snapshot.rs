@@ -149,43 +149,55 @@ impl Snapshot {
                 Section::Parked { next: self.next_parked, messages: self.parked.clone() },
             ]
         });
+
         if self.spools != Spools::default() {
             sections.push(Section::Spools(Box::new(self.spools.clone())));
         }
+
         sections.extend(self.requires_read_checks.then_some(Section::ReadChecks));
         sections.extend(self.detached_at.clone().map(Section::QueueQos0));
+
         // The stored outcome of an attach needs format 8 too, and the section marks the snapshot as such.
         let mut outcomes = self.last_batches.values().flat_map(|(_, outcomes)| outcomes);
         let suspended = self.inboxes.suspended();
         if !suspended.is_empty() || outcomes.any(|one| matches!(one, Outcome::AttachedWithSuspensions { .. })) {
             sections.push(Section::Suspended(suspended));
         }
+
         sections.extend(self.user_limits.clone().map(Section::UserLimits));
         if self.spools.resyncs != Resyncs::default() {
             sections.push(Section::Resyncs(self.spools.resyncs.clone()));
         }
+
         if self.spools.coverage != Coverage::default() {
             sections.push(Section::Coverage(self.spools.coverage.clone()));
         }
+
         if self.spools.pinned != PinnedState::default() {
             sections.push(Section::Pinned(self.spools.pinned.clone()));
         }
+
         if !self.spools.sources.is_empty() {
             sections.push(Section::Sources(self.spools.sources.clone()));
         }
+
         if self.spools.rule_history != RuleHistory::default() {
             sections.push(Section::RuleHistory(self.spools.rule_history.clone()));
         }
+
         if !self.spools.placements.is_empty() {
             sections.push(Section::Placements(self.spools.placements.clone()));
         }
+
         sections.extend(self.announcements.clone().map(Section::Announcements));
         if !self.spools.initial_loads.is_empty() {
             sections.push(Section::InitialLoads(self.spools.initial_loads.clone()));
         }
+
         if !self.republished.is_empty() {
             sections.push(Section::Republished(self.republished.clone()));
         }
+
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -215,6 +227,7 @@ impl Snapshot {
                 Section::Republished(applied) => self.republished = applied,
             }
         }
+
         self
     }
 

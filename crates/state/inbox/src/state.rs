@@ -55,9 +55,11 @@ impl InboxState {
         let mut state = InboxState { loaded_at: stored.index, stored, routing, ..InboxState::default() };
         state.stored.inboxes.all().for_each(|slot| state.index_inbox(slot));
         state.routing.index_patterns(&state.stored, false);
+
         let relayed = state.stored.relays.values().flat_map(|relay| relay.iter_from(0)).map(|(one, _)| one);
         let orphans = state.stored.parked.values().chain([&state.stored.orphans]).flat_map(|all| all.iter_from(0));
         relayed.chain(orphans.map(|(one, ())| one)).for_each(|delivery| state.queues.needed.add_reference(delivery));
+
         let due = state.stored.drops.iter().filter(|(_, drops)| drops.report == DropReport::Due);
         state.queues.drops_to_report = due.map(|(slot, _)| *slot).collect();
         state
@@ -67,17 +69,20 @@ impl InboxState {
         self.clients.insert(slot, &self.stored.inboxes);
         let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return };
         inbox.deliveries().for_each(|delivery| self.queues.needed.add_reference(&delivery));
+
         let away_from = inbox.last_node_if_offline();
         for subscribed in &mut inbox.subscriptions {
             self.routing.filters.intern(&mut subscribed.joined);
             self.routing.filters.replace(slot, &inbox.client_id, None, Some((subscribed, away_from)));
             self.routing.superseded_count += subscribed.superseded_count();
         }
+
         self.routing.filters.changes.clear();
         if let Some(connection) = &inbox.connection {
             self.queues.attachments.insert(connection.attachment, slot);
             inbox.queue.unpack();
         }
+
         // The stored time of the inbox's next expiry can be too early if its oldest message was dropped. Do not
         // recompute the time, so that all replicas agree on it.
         let stored_due_at = inbox.next_expiry_at;
@@ -99,6 +104,7 @@ impl InboxState {
         self.stored.time = self.stored.time.max(command.now);
         self.stored.epochs.rotate_if_due(self.stored.time);
         self.stored.queued_ids.rotate_if_due(self.stored.time);
+
         let mut place = LogPosition { index, ordinal: 0 };
         let mut outcomes = Vec::with_capacity(command.steps.len());
         for step in &command.steps {
@@ -110,8 +116,10 @@ impl InboxState {
                     StepOutcome::Maintenance(outcome)
                 }
             });
+
             step.for_each_message(|_| place.ordinal += 1);
         }
+
         self.routing.record_route_changes(&mut self.stored);
         self.shrink_excess();
         outcomes
@@ -126,6 +134,7 @@ impl InboxState {
         if self.fenced_up_to(batch.owner.node) >= Some(batch.owner.incarnation) {
             return StepOutcome::Refused;
         }
+
         match self.stored.last_batches.get(&batch.owner) {
             Some((last, outcomes)) if *last == batch.number => {
                 self.queues.losses.include_last_batch(batch.owner);
@@ -134,11 +143,13 @@ impl InboxState {
             last if last.map_or(0, |(last, _)| last.0) + 1 != batch.number.0 => return StepOutcome::Refused,
             _ => {}
         }
+
         let mut outcomes = Vec::with_capacity(batch.operations.len());
         for operation in &batch.operations {
             outcomes.push(self.apply_operation(batch, operation, place).unwrap_or(Outcome::Stale));
             operation.for_each_message(|_| place.ordinal += 1);
         }
+
         self.queues.losses.end_step(Some(batch.owner), &mut self.stored.spools.losses);
         self.stored.last_batches.insert(batch.owner, (batch.number, outcomes.clone()));
         StepOutcome::Batch(outcomes)
@@ -216,6 +227,7 @@ impl InboxState {
                 self.stored.orphans.remove_below(*below, |one| self.queues.needed.remove_reference(one))
             }
         }
+
         Some(Outcome::Done)
     }
 

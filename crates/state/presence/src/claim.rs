@@ -33,6 +33,7 @@ impl Claim {
     /// Returns `None` for the other operations, each of which needs its own arm in `transitions/mod.rs`.
     pub(crate) fn decode(operation: Operation) -> Option<Claim> {
         use ClaimKind::{Guarded, Plain, Session};
+
         let defer_without_will = matches!(operation, Operation::AlwaysDeferrableClaim { .. });
         let (details, kind, with_history, defer_except) = match operation {
             Operation::Claim(details) => (details, Plain, false, None),
@@ -54,6 +55,7 @@ impl Claim {
             | Operation::ChangeWillOwner { .. }
             | Operation::ReportWill(_) => return None,
         };
+
         Some(Claim { details, kind, with_history, defer_except, defer_without_will })
     }
 
@@ -62,6 +64,7 @@ impl Claim {
     #[must_use]
     pub fn encode(self) -> Operation {
         use ClaimKind::{Guarded, Plain, Session};
+
         let Claim { details, kind, with_history, defer_except, defer_without_will } = self;
         match (kind, with_history, defer_except) {
             (Session, false, Some(exempt)) if defer_without_will => {

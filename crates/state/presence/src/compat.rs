@@ -106,6 +106,7 @@ impl From<RecordV1> for Record {
             protocol: record.protocol,
             clean_start: record.clean_start,
         };
+
         Record {
             epoch: record.epoch,
             owner: record.owner,
@@ -131,6 +132,7 @@ impl From<PartitionStateV1> for PartitionState {
             }
             Arc::new(entry)
         });
+
         let feed = Feed {
             entries_max: feed.entries_max,
             entries: entries.collect(),
@@ -138,6 +140,7 @@ impl From<PartitionStateV1> for PartitionState {
             last_dropped: feed.last_dropped,
             age_ms_max: FEED_AGE_MS_MAX_DEFAULT,
         };
+
         let timeline = Timeline { applied, time, feed, observed: None };
         let ended_by_others = RevokedClaims::default();
         PartitionState {

@@ -139,6 +139,7 @@ fn pack(
     bytes.extend(prev_epoch.map_or(0, |epoch| epoch.0).to_le_bytes());
     bytes.extend(session_expiry_s.to_le_bytes());
     bytes.extend(u32::try_from(username.len()).unwrap_or(u32::MAX).to_le_bytes());
+
     bytes.extend(keep_alive_s.to_le_bytes());
     bytes.extend([protocol.level(), u8::from(clean_start)]);
     bytes.extend(username.as_bytes());
@@ -199,11 +200,13 @@ mod tests {
             protocol: Protocol::V5,
             clean_start: true,
         };
+
         let before = ConnectionDetails::from(unpacked.clone());
         let mut after = before.clone();
         after.change_keep_alive(0xfffe);
         after.change_session_expiry(0x0102_0304);
         assert_eq!(UnpackedConnectionDetails::from(before), unpacked);
+
         let expected = UnpackedConnectionDetails { keep_alive_s: 0xfffe, session_expiry_s: 0x0102_0304, ..unpacked };
         assert_eq!(UnpackedConnectionDetails::from(after), expected);
     }

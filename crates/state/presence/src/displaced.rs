@@ -86,6 +86,7 @@ impl RevokedClaims {
         if !matches!(reason, DisconnectReason::Takeovered | DisconnectReason::Discarded | DisconnectReason::Kicked) {
             return;
         }
+
         while let Some(oldest) = self.order.first_entry()
             && at.since(oldest.key().0) > RETENTION_MS
         {
@@ -97,11 +98,13 @@ impl RevokedClaims {
                 }
             }
         }
+
         let claims = self.claims.entry(client_id.clone()).or_default();
         if let Some(place) = claims.iter().position(|(_, claim)| claim.owner == owner) {
             let (noted, earlier) = claims.swap_remove(place);
             self.order.remove(&(noted, earlier.epoch));
         }
+
         claims.push((at, RevokedClaim { epoch, owner, kicked: reason == DisconnectReason::Kicked }));
         self.order.insert((at, epoch), client_id.clone());
     }
@@ -123,10 +126,12 @@ mod tests {
             let claims = ended.claims.get(client).into_iter().flatten();
             claims.map(|(_, claim)| (claim.owner.node.0, claim.epoch.0, claim.kicked)).collect::<Vec<_>>()
         };
+
         for epoch in 1..=1_000 {
             let at = ClusterTime(epoch);
             ended.record(at, &client, (Epoch(epoch), owner(1 + epoch % 2)), DisconnectReason::Takeovered);
         }
+
         ended.record(ClusterTime(1_001), &client, (Epoch(1_001), owner(1)), DisconnectReason::Kicked);
         ended.record(ClusterTime(1_002), &client, (Epoch(1_002), owner(1)), DisconnectReason::Normal);
         assert_eq!(claims_of(&ended, "restless"), [(2, 999, false), (1, 1_001, true)]);

@@ -40,9 +40,11 @@ impl ExpiryScan {
         if self.cursor.is_none() {
             self.oldest_in_pass = None;
         }
+
         let start = self.cursor.as_ref().map_or(Bound::Unbounded, |c| Bound::Excluded(c.as_str()));
         let page: Vec<(&ClientId, &Record)> = records.range(start).take(limit).collect();
         let reached_end = page.len() < limit;
+
         let stopped_at = page.last().map(|(client_id, _)| (*client_id).clone());
         let mut expired = Vec::new();
         for (client_id, record) in page {
@@ -54,12 +56,14 @@ impl ExpiryScan {
                 self.update_pass_oldest(at);
             }
         }
+
         if reached_end {
             self.cursor = None;
             self.oldest = self.oldest_in_pass.take();
         } else if stopped_at.is_some() {
             self.cursor = stopped_at;
         }
+
         expired
     }
 

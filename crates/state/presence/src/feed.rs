@@ -45,10 +45,12 @@ impl FeedEntry {
         if real_time.for_display(self.at) == self.at && connected_at.is_none_or(|at| real_time.for_display(at) == at) {
             return Arc::clone(self);
         }
+
         let facts = self.facts.clone().map(|facts| {
             let facts = UnpackedConnectionDetails::from(facts);
             UnpackedConnectionDetails { connected_at: real_time.for_display(facts.connected_at), ..facts }.into()
         });
+
         Arc::new(FeedEntry { at: real_time.for_display(self.at), facts, ..FeedEntry::clone(self) })
     }
 }
@@ -132,6 +134,7 @@ impl Feed {
             let oldest_kept = self.entries.front().map_or(last_dropped, |entry| entry.position);
             return Err(FeedGap { oldest_kept, last_dropped });
         }
+
         let start = self.entries.partition_point(|entry| Some(entry.position) <= cursor);
         Ok(self.entries.range(start..))
     }

@@ -65,6 +65,7 @@ impl WillIndex {
             self.by_client.remove(oldest);
             self.oldest_first.pop_front();
         }
+
         let added = feed.entries.iter().rev().take_while(|entry| Some(entry.position) > self.indexed_through).count();
         for entry in feed.entries.range(feed.entries.len() - added..) {
             if entry.transition.will().is_some() {
@@ -72,6 +73,7 @@ impl WillIndex {
                 self.oldest_first.push_back((entry.client_id.clone(), entry.position));
             }
         }
+
         self.indexed_through = feed.last;
     }
 
@@ -87,15 +89,18 @@ impl WillIndex {
         let newest_first =
             self.by_client.range(all).rev().filter_map(|(_, position)| will_at(feed, *position, claimed_at));
         let mut wills = Vec::<PreviousWill>::new();
+
         let mut topic_bytes = 0;
         for (scanned, will) in newest_first.enumerate() {
             if scanned == WILLS_SCANNED_MAX {
                 return (wills, will.is_recent.then_some(will.position));
             }
+
             let is_recent = will.is_recent;
             if !is_recent && will.publisher.is_some() {
                 continue;
             }
+
             if !wills.iter().any(|one| (&one.topic, one.qos, one.publisher) == (&will.topic, will.qos, will.publisher))
             {
                 topic_bytes += will.topic.len();
@@ -104,10 +109,12 @@ impl WillIndex {
                 }
                 wills.push(will);
             }
+
             if !is_recent {
                 return (wills, None);
             }
         }
+
         let may_have_evicted = feed.entries.front().is_none_or(|oldest| is_recent(oldest, claimed_at));
         (wills, feed.last_dropped.filter(|_| may_have_evicted))
     }

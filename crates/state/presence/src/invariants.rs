@@ -54,6 +54,7 @@ pub(crate) fn ensure_invariant(
 /// Checks that no epoch exceeds the epoch counter and that no two clients share an epoch.
 pub fn epochs_only_grow(state: &PartitionState) -> Result<(), Violation> {
     const NAME: &str = "epochs_only_grow";
+
     let mut holders = BTreeMap::new();
     for (client_id, record) in state.records.iter() {
         ensure_invariant(NAME, record.epoch <= state.last_epoch, || {
@@ -62,11 +63,13 @@ pub fn epochs_only_grow(state: &PartitionState) -> Result<(), Violation> {
         ensure_invariant(NAME, record.session <= record.epoch, || {
             format!("the session of {client_id} began after its claim")
         })?;
+
         let other = holders.insert(record.epoch, client_id);
         ensure_invariant(NAME, other.is_none(), || {
             format!("{client_id} shares epoch {} with another client", record.epoch)
         })?;
     }
+
     let claims = state.feed().entries.iter().filter(|entry| entry.transition == crate::Transition::Connected);
     let mut last = None;
     for entry in claims {
@@ -77,8 +80,10 @@ pub fn epochs_only_grow(state: &PartitionState) -> Result<(), Violation> {
                 entry.position, entry.epoch
             )
         })?;
+
         last = Some(entry.epoch);
     }
+
     Ok(())
 }
 
@@ -86,10 +91,12 @@ pub fn epochs_only_grow(state: &PartitionState) -> Result<(), Violation> {
 /// and that an ended claim stays ended.
 pub fn epochs_only_grow_between(before: &PartitionState, after: &PartitionState) -> Result<(), Violation> {
     const NAME: &str = "epochs_only_grow";
+
     ensure_invariant(NAME, before.last_epoch <= after.last_epoch, || "the epoch counter decreased".to_owned())?;
     ensure_invariant(NAME, before.time() <= after.time() && before.applied_index() <= after.applied_index(), || {
         "the cluster time or the applied index decreased".to_owned()
     })?;
+
     for (client_id, old) in before.records.iter() {
         if let Some(new) = after.records.get(client_id.as_str()) {
             let revived = old.epoch == new.epoch && new.online() && !old.online();
@@ -105,29 +112,34 @@ pub fn epochs_only_grow_between(before: &PartitionState, after: &PartitionState)
             })?;
         }
     }
+
     for (node, fenced) in &before.fences {
         let now = after.fences.get(node);
         ensure_invariant(NAME, now >= Some(fenced), || {
             format!("the fence of node {node} decreased from {fenced} to {now:?}")
         })?;
     }
+
     for (owner, number) in &before.numbers {
         let now = after.last_applied_number(*owner);
         ensure_invariant(NAME, now >= *number || after.is_fenced(*owner), || {
             format!("the last operation number of {owner} decreased from {number} to {now}")
         })?;
     }
+
     Ok(())
 }
 
 /// Checks that no fenced incarnation has an online claim or a stored sequence number.
 pub fn fenced_owner_is_never_online(state: &PartitionState) -> Result<(), Violation> {
     const NAME: &str = "fenced_owner_is_never_online";
+
     for (client_id, record) in state.records.iter() {
         ensure_invariant(NAME, !record.online() || !state.is_fenced(record.owner), || {
             format!("{client_id} is online on fenced incarnation {}", record.owner)
         })?;
     }
+
     let kept = state.numbers.keys().find(|owner| state.is_fenced(**owner));
     ensure_invariant(NAME, kept.is_none(), || {
         format!("an operation number is still stored for fenced incarnation {kept:?}")

@@ -56,6 +56,7 @@ impl Clients<'_> {
             bytes += client_id.as_str().len() + record.map_or(0, |record| record.username().len());
             clients.push((client_id.clone(), record.map(|record| self.last_transition(client_id, record))));
         }
+
         LastTransitions {
             clients,
             is_complete: selected.next().is_none(),
@@ -68,6 +69,7 @@ impl Clients<'_> {
             Some(offline) => (offline.at, Transition::Disconnected(offline.reason)),
             None => (record.connected_at(), Transition::Connected),
         };
+
         let entry = FeedEntry {
             position: FeedPosition { index: self.timeline.applied, ordinal: 0 },
             at,
@@ -77,6 +79,7 @@ impl Clients<'_> {
             transition,
             facts: Some(record.facts.clone()),
         };
+
         Arc::new(entry).in_real_time(self.real_time)
     }
 }

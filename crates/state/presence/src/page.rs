@@ -180,14 +180,17 @@ impl ClientPage {
     pub fn merged(parts: Vec<ClientPage>, clients_max: usize) -> ClientPage {
         let mut next = parts.iter().filter_map(|part| part.next.clone()).min();
         let mut clients: Vec<ClientSummary> = parts.into_iter().flat_map(|part| part.clients).collect();
+
         // Drop clients beyond the lowest cursor of all partitions, because some partition has not scanned that id range
         // yet.
         clients.retain(|client| next.as_ref().is_none_or(|end| client.client_id <= *end));
         clients.sort_unstable_by(|a, b| a.client_id.cmp(&b.client_id));
+
         if clients.len() > clients_max {
             clients.truncate(clients_max);
             next = clients.last().map(|client| client.client_id.clone());
         }
+
         ClientPage { clients, next }
     }
 }

@@ -67,6 +67,7 @@ impl Records {
             // After a hash collision, the record found may belong to another client.
             if slot.client_id == *client_id { Some(&slot.record) } else { self.get(client_id.as_str()) }
         });
+
         found.collect()
     }
 
@@ -81,6 +82,7 @@ impl Records {
             *known = record;
             return;
         }
+
         let hash = self.hash(client_id.as_str());
         let at = self.search_order(client_id.as_str()).unwrap_or_else(|at| at);
         let slot = self.slots.put(Slot { client_id, record });
@@ -194,11 +196,13 @@ impl Slots {
             *free = Some(slot);
             return place;
         }
+
         let last = match self.chunks.last_mut() {
             Some(last) if last.len() < CHUNK_SIZE => last,
             _ => self.chunks.push_mut(Vec::new()),
         };
         last.push(Some(slot));
+
         let places = last.len() + (self.chunks.len() - 1) * CHUNK_SIZE;
         SlotIndex::try_from(places - 1).unwrap_or(SlotIndex::MAX)
     }
@@ -243,6 +247,7 @@ impl<'de> Deserialize<'de> for Records {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Records, D::Error> {
         /// Inserts records as they are decoded, to avoid holding all of them in memory twice.
         struct Map;
+
         impl<'de> Visitor<'de> for Map {
             type Value = Records;
 
@@ -258,6 +263,7 @@ impl<'de> Deserialize<'de> for Records {
                 Ok(records)
             }
         }
+
         deserializer.deserialize_map(Map)
     }
 }
@@ -283,6 +289,7 @@ mod tests {
             protocol: Protocol::V5,
             clean_start: true,
         };
+
         let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
         let presence = Presence::Offline { at: ClusterTime(2), reason: DisconnectReason::Normal, will_due: None };
         Record { epoch: Epoch(epoch), owner, facts: ConnectionDetails::from(facts), presence, session: Epoch(0) }
@@ -331,16 +338,21 @@ mod tests {
                     }
                 }
             }
+
             prop_assert!(records.iter().eq(&map));
             prop_assert!(records.range(Bound::Excluded("c3")).eq(map.range::<str, _>((Bound::Excluded("c3"), Bound::Unbounded))));
+
             let asked: Vec<ClientId> = (0..600).rev().map(id).collect();
             let known: Vec<Option<&Record>> = asked.iter().map(|id| map.get(id)).collect();
             prop_assert_eq!(records.get_all(&asked), known.clone());
+
             let one_by_one: Vec<Option<&Record>> = asked.iter().map(|id| records.get(id.as_str())).collect();
             prop_assert_eq!(one_by_one, known);
             prop_assert_eq!((records.len(), records.is_empty()), (map.len(), map.is_empty()));
+
             // Places are used again.
             prop_assert!(records.slots.chunks.len() <= 600_usize.div_ceil(CHUNK_SIZE));
+
             let bytes = postcard::to_stdvec(&records).unwrap();
             prop_assert_eq!(&bytes, &postcard::to_stdvec(&map).unwrap());
             prop_assert_eq!(&postcard::from_bytes::<Records>(&bytes).unwrap(), &records);
@@ -352,6 +364,7 @@ mod tests {
     fn clients_with_colliding_hashes_stay_distinct() {
         let mut records = Records::default();
         let mut seen = BTreeMap::new();
+
         // Of hashes of 32 bits, two are the same after some 80 000.
         let twins = (0..).find_map(|number| {
             seen.insert(records.hash(id(number).as_str()), number).map(|before| [id(before), id(number)])
@@ -360,7 +373,9 @@ mod tests {
         records.insert(first.clone(), record(1));
         assert_eq!(records.get(second.as_str()), None);
         assert_eq!(records.get_all(std::slice::from_ref(&second)), [None]);
+
         records.insert(second.clone(), record(2));
+
         let asked = [second.clone(), first.clone()];
         let epochs: Vec<u64> = records.get_all(&asked).into_iter().map(|found| found.unwrap().epoch.0).collect();
         assert_eq!(epochs, [2, 1]);

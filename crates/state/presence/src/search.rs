@@ -91,15 +91,18 @@ impl Clients<'_> {
             if search.accepts(client_id.as_str(), record, self.real_time) {
                 scan.add_match(search.rank(client_id.as_str(), record, self.real_time), (client_id, record));
             }
+
             if scan.is_exhausted() {
                 resume = Some(client_id.clone());
                 break;
             }
         }
+
         let found = scan.finish(|(client_id, record)| FoundClient {
             summary: ClientSummary::from_record(client_id, record, self.real_time),
             address: record.peer().to_owned(),
         });
+
         (found, resume)
     }
 }

@@ -141,6 +141,7 @@ impl PartitionState {
                 self.ended_by_others.record(entry.at, &entry.client_id, (entry.epoch, entry.owner), reason);
             }
         }
+
         self
     }
 
@@ -157,12 +158,14 @@ impl PartitionState {
                 Some(record) => &record.facts,
                 None => known.entry(entry.epoch).or_insert_with(|| own.clone()),
             };
+
             // The feed entry and the record share connection details only if they are equal: the record may have
             // changed since the entry was appended.
             if *shared == *own {
                 *own = shared.clone();
             }
         }
+
         self
     }
 }

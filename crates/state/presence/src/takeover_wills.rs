@@ -84,12 +84,14 @@ impl TakeoverWills {
             WillReport::Failed(client_id, epoch) => ((client_id, epoch), false),
         };
         let Some(kept) = self.kept.get_mut(&key).filter(|kept| kept.publisher == publisher) else { return false };
+
         if is_published {
             self.by_due.remove(&(kept.due, key.1));
             self.kept.remove(&key);
         } else {
             make_due(&mut self.by_due, &key, kept);
         }
+
         true
     }
 
@@ -132,11 +134,13 @@ impl TakeoverWills {
         let topic = kept.will.message.topic.clone();
         let qos = kept.will.message.qos;
         timeline.record(&client_id, (epoch, kept.owner), Transition::WillReissued(kept.will), None);
+
         if let Some(position) = timeline.feed.last
             && has_record(client_id.as_str())
         {
             self.reissued.entry(client_id).or_default().push(ReissuedWill { epoch, position, topic, qos });
         }
+
         true
     }
 

@@ -82,6 +82,7 @@ impl Timeline {
         if evicted.is_some_and(|at| now.since(at) <= PROTECTED_MS) && feed.entries_max < ENLARGED_ENTRIES_MAX {
             feed.entries_max += 1;
         }
+
         let no_claim = (Epoch(0), Owner { node: NodeId(0), incarnation: Incarnation(0) });
         self.record(client_id, no_claim, Transition::Alert(content), None);
     }

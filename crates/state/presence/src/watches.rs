@@ -43,6 +43,7 @@ impl Watches {
                 }
             }
         }
+
         if watched.is_empty() {
             self.by_watcher.remove(&watcher);
         }

@@ -49,12 +49,14 @@ impl WillSchedule {
         let Some(first) = self.by_due.first_entry().filter(|entry| entry.key().0 <= timeline.time) else {
             return false;
         };
+
         let ((_, epoch), ScheduledWill { client_id, owner, will }) = first.remove_entry();
         if let Some(record) = records.get_mut(client_id.as_str()).filter(|record| record.epoch == epoch)
             && let Presence::Offline { will_due, .. } = &mut record.presence
         {
             *will_due = None;
         }
+
         timeline.record(&client_id, (epoch, owner), Transition::WillDue(will), None);
         true
     }

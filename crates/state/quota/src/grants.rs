@@ -106,16 +106,20 @@ impl GrantTable {
                 Ordering::Greater => {}
             }
         }
+
         let UsageReport { in_use, demand, held } = said;
+
         // A new heartbeat proves that the node no longer uses the quota shares from earlier responses.
         let fresh = Grant { incarnation, granted: in_use, max_usage: in_use, demand, held, turn: None, sequence };
         let turn = self.update_turn(self.nodes.get(&node).copied(), &fresh);
         self.nodes.insert(node, Grant { turn, ..fresh });
+
         let granted = if self.all_usage_known { self.next_grant(node, in_use) } else { in_use };
         if let Some(grant) = self.nodes.get_mut(&node) {
             grant.granted = granted;
             grant.max_usage = granted.max(in_use);
         }
+
         Some(granted)
     }
 
@@ -156,10 +160,12 @@ impl GrantTable {
         let left = u64::from(self.limit).saturating_sub(others.sum());
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         let wanted = self.target(node).min(left);
+
         // A node is ready with its first share, so that must be more than the remainder of the others' rounding.
         if in_use == 0 && wanted < self.min_grant() {
             return 0;
         }
+
         // Keep the node's current share of the quota if the change would be small or no node needs more.
         let all_have_a_part = self.nodes.values().all(|grant| grant.headroom() >= self.min_grant());
         let is_near = wanted.abs_diff(in_use) <= self.tolerance();
@@ -180,6 +186,7 @@ impl GrantTable {
     /// rejects a client. It leaves when it admits a client, or when it neither requests more quota nor has any unused.
     fn update_turn(&mut self, known: Option<Grant>, said: &Grant) -> Option<u64> {
         let known = known?;
+
         // An extra demand of exactly 1 does not mean that a client was rejected: the node only requests capacity for
         // one client that may retry.
         let is_full = said.headroom() == 0 && said.extra_demand() > 1;
@@ -187,6 +194,7 @@ impl GrantTable {
         if said.held > known.held || (said.extra_demand() == 0 && said.headroom() == 0) {
             return None;
         }
+
         self.active_turn(&known).or(is_full.then_some(self.rejections))
     }
 
@@ -223,6 +231,7 @@ impl GrantTable {
         if self.free() < self.node_count() {
             return self.scarce_share(node);
         }
+
         let count = self.node_count();
         let floor = self.min_grant();
         let need = |grant: &Grant| grant.extra_demand().max(floor);
@@ -232,7 +241,9 @@ impl GrantTable {
             let own = self.nodes.get(&node).map_or(floor, need);
             return own.saturating_add(u32::try_from(spare / u64::from(count)).unwrap_or(u32::MAX));
         }
+
         needs.sort_unstable();
+
         let mut left = self.free();
         let mut still = count;
         for (need, other) in needs {
@@ -243,6 +254,7 @@ impl GrantTable {
             left -= part;
             still = still.saturating_sub(1);
         }
+
         floor
     }
 
@@ -253,6 +265,7 @@ impl GrantTable {
         let mut order: Vec<_> =
             self.nodes.iter().map(|(node, grant)| (rank(grant), *node, grant.extra_demand())).collect();
         order.sort_unstable();
+
         let mut left = self.free();
         for ((turn, has_none), other, asked) in order {
             let waits = turn < u64::MAX || !has_none;
@@ -262,6 +275,7 @@ impl GrantTable {
             }
             left -= part;
         }
+
         0
     }
 }

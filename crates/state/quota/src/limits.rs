@@ -185,13 +185,16 @@ impl Limits {
             }
             ensure_at_most("connections", self.connections, PRESET_CONNECTIONS_MAX)?;
         }
+
         for (key, value) in self.cluster_rates() {
             ensure_at_most(key, value, LIMIT_PER_SECOND_MAX)?;
         }
+
         ensure_at_most("burst_percent", self.burst_percent, BURST_PERCENT_MAX)?;
         if self.client_queue_messages == Some(0) && self.client_queue_bytes == Some(0) {
             return Err(LimitsError::UnboundedQueue);
         }
+
         ensure_at_most("topic_alias_max", self.topic_alias_max, u32::from(u16::MAX))?;
         ensure_at_most("client_inflight", self.client_inflight, STRING_BYTES_MAX)?;
         ensure_at_most("keep_alive_max_s", self.keep_alive_max_s, u32::from(u16::MAX))?;
@@ -199,11 +202,13 @@ impl Limits {
         ensure_at_most("payload_bytes_max", self.payload_bytes_max, PACKET_BYTES_MAX)?;
         ensure_at_most("topic_bytes_max", self.topic_bytes_max, STRING_BYTES_MAX)?;
         ensure_at_most("client_id_bytes_max", self.client_id_bytes_max, STRING_BYTES_MAX)?;
+
         if self.packet_bytes_max > 0 && self.payload_bytes_max > self.packet_bytes_max {
             let payload = self.payload_bytes_max;
             let packet = self.packet_bytes_max;
             return Err(LimitsError::PayloadAbovePacket { payload, packet });
         }
+
         Ok(())
     }
 
@@ -211,6 +216,7 @@ impl Limits {
     /// rates, connections and subscriptions.
     pub fn validate_for(&self, nodes: u32) -> Result<(), LimitsError> {
         self.validate()?;
+
         let too_low = |(_, limit): &(&str, u32)| *limit > 0 && *limit < nodes;
         let limits = self.effective();
         let levels = [("connections", limits.connections), ("subscriptions", limits.subscriptions)];
@@ -233,6 +239,7 @@ impl Limits {
             set_if_zero(&mut limits.client_filters, PRESET_CLIENT_FILTERS);
             set_if_zero(&mut limits.subscriptions, self.connections.saturating_mul(PRESET_CLIENT_FILTERS));
         }
+
         limits
     }
 

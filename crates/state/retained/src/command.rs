@@ -25,6 +25,7 @@ impl RetainedCommand {
             }
             _ => Some(formats::RETAINED_VERSIONS),
         });
+
         needed.max()
     }
 }

@@ -46,6 +46,7 @@ impl RetainedState {
         if selection.prefix.contains(SEPARATOR) {
             return listing;
         }
+
         let levels: Vec<&str> = selection.filter.split('/').collect();
         let prefix = key_of(selection.prefix);
         let mut keys = self.topics.iter_from(from.map_or("", |cursor| cursor.0.as_str()).max(&*prefix));
@@ -71,8 +72,10 @@ impl RetainedState {
                     }
                 }
             }
+
             scanned += 1;
         }
+
         listing
     }
 }
@@ -92,20 +95,24 @@ impl RetainedListing {
         self.next = self.next.take().into_iter().chain(other.next).min();
         self.messages.extend(other.messages);
         self.messages.sort_by(|a, b| a.message.topic.split('/').cmp(b.message.topic.split('/')));
+
         if let Some(next) = &self.next {
             let known = self.messages.partition_point(|one| *key_of(&one.message.topic) < *next.0);
             self.messages.truncate(known);
         }
+
         let mut bytes = 0;
         let last = self.messages.iter().position(|one| {
             bytes += one.message.payload.len();
             bytes >= payload_bytes_max
         });
+
         let fitting = last.map_or(messages_max, |last| messages_max.min(last + 1));
         if fitting < self.messages.len() {
             self.messages.truncate(fitting);
             self.next = self.messages.last().map(|last| RetainedCursor::after(&last.message.topic));
         }
+
         self.count = self.messages.len() as u64;
     }
 }

@@ -63,12 +63,14 @@ impl RetainedState {
         let mut keys = self.topics.iter_from(&from);
         let mut messages = Vec::new();
         let mut recent = Vec::new();
+
         let mut bytes = 0;
         let mut looks = 0;
         loop {
             if messages.len() >= limits.messages || bytes >= limits.bytes || looks >= limits.keys_scanned {
                 return Page { messages, next: Some(RetainedCursor(from)), recent };
             }
+
             looks += 1;
             let Some(kept) = keys.next() else { break };
             let key = kept.key();
@@ -81,11 +83,14 @@ impl RetainedState {
                         {
                             recent.push(RecentMessage { index, age_ms });
                         }
+
                         messages.push(message);
                     }
+
                     if names_one_topic {
                         break;
                     }
+
                     key_after(key)
                 }
                 KeyMatch::SkipTo(next) => {
@@ -95,6 +100,7 @@ impl RetainedState {
                 KeyMatch::Done => break,
             };
         }
+
         Page { messages, next: None, recent }
     }
 }
@@ -104,6 +110,7 @@ pub(crate) fn match_key(filter: &[&str], key: &str) -> KeyMatch {
     if hidden {
         return KeyMatch::SkipTo("%".to_owned()); // MQTT-4.7.2-1: `%` is the character after `$`
     }
+
     // The byte length of the key's levels that have matched so far, excluding the trailing separator.
     let mut agreed = 0;
     let mut key_levels = key.split(SEPARATOR);
@@ -111,6 +118,7 @@ pub(crate) fn match_key(filter: &[&str], key: &str) -> KeyMatch {
         if wanted == "#" {
             return KeyMatch::Matches; // `#` also matches the parent level
         }
+
         let Some(level) = key_levels.next() else {
             // The key has fewer levels than the filter.
             return match wanted {
@@ -118,6 +126,7 @@ pub(crate) fn match_key(filter: &[&str], key: &str) -> KeyMatch {
                 exact => KeyMatch::SkipTo(format!("{key}{SEPARATOR}{exact}")),
             };
         };
+
         if wanted != "+" && wanted != level {
             let prefix = key.get(..agreed).unwrap_or_default();
             return match (level < wanted, depth) {
@@ -127,11 +136,14 @@ pub(crate) fn match_key(filter: &[&str], key: &str) -> KeyMatch {
                 (false, _) => KeyMatch::SkipTo(key_after_subtree(prefix)),
             };
         }
+
         agreed += level.len() + usize::from(depth > 0);
     }
+
     if key_levels.next().is_some() {
         // The key has more levels than the filter.
         return KeyMatch::SkipTo(key_after_subtree(key.get(..agreed).unwrap_or_default()));
     }
+
     KeyMatch::Matches
 }

@@ -95,10 +95,12 @@ impl PackedMessage {
     pub(crate) fn to_message(&self, now: ClusterTime) -> Option<Message> {
         let mut properties = self.properties();
         RetainedOrigin::remove(&mut properties);
+
         if let Some(due) = self.expires_at() {
             let left_ms = due.0.checked_sub(now.0).filter(|left| *left > 0)?;
             properties.expiry_s = Some(u32::try_from(left_ms.div_ceil(MS_PER_S)).unwrap_or(u32::MAX));
         }
+
         let payload = self.payload().to_vec();
         Some(Message { topic: topic_of(self.key()), payload, qos: self.qos, retain: true, properties })
     }

@@ -65,11 +65,13 @@ impl RetainedState {
     ) -> Vec<Vec<RetainedOutcome>> {
         self.expire(at);
         self.writers.expire(at);
+
         let RetainedCommand { limits, batches } = command;
         let apply = |batch: RetainedBatch| match is_over(batch.source) {
             true => vec![RetainedOutcome::Superseded; batch.operations.len()],
             false => self.apply_batch(at, limits, batch),
         };
+
         batches.into_iter().map(apply).collect()
     }
 
@@ -80,6 +82,7 @@ impl RetainedState {
                 Some((due, _)) if *due <= at => {}
                 _ => return,
             }
+
             if let Some((_, key)) = self.expiring.pop_first()
                 && let Some(kept) = self.topics.remove(&key)
             {
@@ -96,10 +99,12 @@ impl RetainedState {
             if this == present {
                 return last.outcomes.clone();
             }
+
             if this < present {
                 return vec![RetainedOutcome::Superseded; operations.len()];
             }
         }
+
         let outcomes: Vec<_> = operations.into_iter().map(|operation| self.apply_one(at, limits, operation)).collect();
         let last = LastBatch { incarnation: source.incarnation, number, outcomes: outcomes.clone() };
         self.last_batches.insert(source.node, last);
@@ -158,9 +163,11 @@ impl RetainedState {
         if is_new && limits.messages > 0 && self.topics.len() as u64 >= limits.messages {
             return RetainedOutcome::Refused(RetainedRefusal::Messages);
         }
+
         if limits.bytes > 0 && bytes > limits.bytes && bytes > self.bytes {
             return RetainedOutcome::Refused(RetainedRefusal::Bytes);
         }
+
         self.put(kept);
         RetainedOutcome::Stored
     }

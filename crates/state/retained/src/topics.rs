@@ -70,6 +70,7 @@ impl<'de> Deserialize<'de> for Topics {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Topics, D::Error> {
         /// Packs messages as they are decoded, to avoid holding all of them in memory twice.
         struct Map;
+
         impl<'de> Visitor<'de> for Map {
             type Value = Topics;
 
@@ -85,6 +86,7 @@ impl<'de> Deserialize<'de> for Topics {
                 Ok(topics)
             }
         }
+
         deserializer.deserialize_map(Map)
     }
 }

@@ -44,14 +44,17 @@ impl TopicVersions {
         if version.generation <= self.forgotten || version.generation > self.generation {
             return false;
         }
+
         let latest = self.changed.entry(xxh3_64(topic.as_bytes())).or_insert(version);
         if *latest > version {
             return false;
         }
+
         *latest = version;
         if self.changed.len() > TOPICS_MAX {
             self.forget();
         }
+
         true
     }
 
@@ -71,11 +74,13 @@ mod tests {
         let mut versions = TopicVersions::default();
         versions.record_change("t");
         assert_eq!(versions, TopicVersions::default());
+
         versions.advance_to(1);
         for number in 0..TOPICS_MAX + 9 {
             versions.record_change(&number.to_string());
         }
         assert!(versions.changed.is_empty());
+
         versions.advance_to(2);
         let admitted = [1, 3, 2].map(|generation| versions.admit("0", RetainedVersion { generation, position: 0 }));
         assert_eq!(admitted, [false, false, true]);

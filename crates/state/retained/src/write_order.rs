@@ -90,10 +90,12 @@ mod tests {
         let mut writers = RecentWriters::default();
         writers.admit(ClusterTime(0), WriterKey(0), WritePosition(2));
         writers.admit(ClusterTime(PERIOD_MS - 1), WriterKey(1), WritePosition(2));
+
         for at in [PERIOD_MS, 2 * PERIOD_MS - 1].map(ClusterTime) {
             writers.expire(at);
             assert!(!writers.clone().admit(at, WriterKey(1), WritePosition(1)));
         }
+
         writers.expire(ClusterTime(2 * PERIOD_MS));
         assert_eq!(writers, RecentWriters::default());
     }

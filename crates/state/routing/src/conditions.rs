@@ -56,10 +56,12 @@ impl ConditionCache {
         if let Some(compiled) = self.by_id.get(&id).and_then(Weak::upgrade) {
             return compiled;
         }
+
         if self.by_id.len() >= self.prune_at {
             self.by_id.retain(|_, compiled| compiled.strong_count() > 0);
             self.prune_at = PRUNE_MIN.max(2 * self.by_id.len());
         }
+
         let compiled = Arc::new(SubscriptionCondition { id, text: text.into(), parsed: Condition::parse(text) });
         self.by_id.insert(id, Arc::downgrade(&compiled));
         compiled

@@ -77,14 +77,17 @@ impl PatternCounts {
             *count += 1;
             return None;
         }
+
         let count = self.below_threshold.entry(hash_of(pattern)).or_default();
         if *count < FOLD_THRESHOLD {
             *count += 1;
             return Some(BroadcastReason::BelowThreshold);
         }
+
         if self.folded.len() >= PATTERNS_MAX {
             return Some(BroadcastReason::PatternLimit);
         }
+
         self.folded.insert(pattern.clone(), 1);
         None
     }

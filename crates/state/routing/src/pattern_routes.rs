@@ -74,6 +74,7 @@ impl PatternRoutes {
         } else {
             self.table.add(Arc::clone(pattern), pattern.wildcard_filter(), Destinations::of(announcers));
         }
+
         result
     }
 
@@ -89,6 +90,7 @@ impl PatternRoutes {
         self.table.for_each_match(topic, |pattern, Destinations { qos_0, higher_qos }| {
             let Some(client_id) = pattern.client_id_in(topic) else { return };
             qos_0.1.iter().copied().for_each(&mut on_qos_0_route);
+
             let (nodes, inboxes) = if qos == QoS::AtMostOnce { qos_0.clone() } else { higher_qos.clone() };
             if let Some(earlier) = found.iter_mut().find(|earlier| earlier.client_id == client_id) {
                 merge(&mut earlier.nodes, nodes);
@@ -97,6 +99,7 @@ impl PatternRoutes {
                 found.push(PatternMatch { client_id, nodes, inboxes });
             }
         });
+
         found
     }
 }

@@ -94,6 +94,7 @@ impl PeerRoutes {
             self.drop_routes(node);
             self.peers.remove(&node);
         }
+
         for (node, alive) in peers {
             self.peers.entry(*node).or_default().alive = *alive;
             if let Some(Incarnation(alive)) = *alive {
@@ -123,15 +124,18 @@ impl PeerRoutes {
         if change.incarnation < peer.incarnation || change.incarnation <= peer.fenced {
             return UpdateOutcome::Stale;
         }
+
         let Some(sequence) = peer.sequence.filter(|_| change.incarnation == peer.incarnation) else {
             return UpdateOutcome::NeedsSnapshot;
         };
         if change.sequence <= sequence {
             return UpdateOutcome::InSync;
         }
+
         if change.sequence > sequence + 1 {
             return UpdateOutcome::NeedsSnapshot;
         }
+
         peer.sequence = Some(change.sequence);
         self.set(from, &change.route);
         UpdateOutcome::InSync
@@ -144,17 +148,21 @@ impl PeerRoutes {
         if snapshot.incarnation < peer.incarnation || snapshot.incarnation <= peer.fenced {
             return UpdateOutcome::Stale;
         }
+
         if older {
             return UpdateOutcome::InSync;
         }
+
         self.drop_routes(from);
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.incarnation = snapshot.incarnation;
             peer.sequence = Some(snapshot.sequence);
         }
+
         for route in &snapshot.routes {
             self.set(from, route);
         }
+
         UpdateOutcome::InSync
     }
 
@@ -165,6 +173,7 @@ impl PeerRoutes {
         if received.incarnation < peer.incarnation || received.incarnation <= peer.fenced {
             return UpdateOutcome::Stale;
         }
+
         let known = peer.sequence.map(|sequence| (peer.incarnation, sequence, peer.digest));
         match known {
             Some((incarnation, sequence, _)) if incarnation == received.incarnation && sequence > received.sequence => {
@@ -197,6 +206,7 @@ impl PeerRoutes {
             let unannounced = peer.sequence.is_none() && peer.alive.is_some_and(|alive| alive > peer.fenced);
             unannounced.then_some(*node)
         };
+
         let unannounced: BTreeSet<NodeId> = self.peers.iter().filter_map(unknown).collect();
         let mut interested = RouteMatches { nodes: unannounced.clone(), unannounced, ..RouteMatches::default() };
         self.add_inbox_matches(topic, qos, &mut interested);
@@ -204,11 +214,13 @@ impl PeerRoutes {
         interested.patterns = self.patterns.matches(topic, qos, |group| {
             interested.inbox_indexes.insert(group, self.inbox_indexes.get(&group).copied().unwrap_or_default());
         });
+
         let with_condition =
             |group: &Arc<str>| Some((Arc::clone(group), Arc::clone(self.group_conditions.get(group)?)));
         if !self.group_conditions.is_empty() {
             interested.group_conditions = interested.groups.iter().filter_map(with_condition).collect();
         }
+
         interested
     }
 
@@ -224,9 +236,11 @@ impl PeerRoutes {
                 }
             });
         }
+
         if qos == QoS::AtMostOnce {
             return;
         }
+
         self.shared_in_inboxes.for_each_match(topic, |(_, group), ()| {
             interested.groups.insert(Arc::clone(group));
         });
@@ -266,6 +280,7 @@ impl PeerRoutes {
                 Destination::Inboxes(inboxes),
                 Members { count, offline, qos_0_only: 0 },
             );
+
             if count == 0 {
                 self.shared_in_inboxes.remove(&(inboxes, group), bare);
             } else {
@@ -378,22 +393,26 @@ impl PeerRoutes {
                 Some(pattern) => self.patterns.set_node(node, pattern, qos_0_only),
                 None => self.nodes.set(node, &route.filter, qos_0_only),
             };
+
             let before = before.map(Members::non_shared).unwrap_or_default();
             peer.digest ^= route_hash(&route.filter, before) ^ route_hash(&route.filter, members);
             return;
         };
+
         let text: Arc<str> = key.into();
         let before = match members.total() {
             0 => peer.shared.remove(&text),
             _ => peer.shared.insert(Arc::clone(&text), members),
         };
         peer.digest ^= route_hash(&text, before.unwrap_or_default()) ^ route_hash(&text, members);
+
         let interest = (node, Arc::clone(&text));
         if members.total() == 0 {
             self.shared_on_nodes.remove(&interest, filter);
         } else {
             self.shared_on_nodes.add(interest, filter, members.count == 0);
         }
+
         self.set_members(&text, condition, Destination::Peer(node), members);
     }
 
@@ -416,6 +435,7 @@ impl PeerRoutes {
         peer.digest = 0;
         self.nodes.remove_all(node);
         self.patterns.remove_node(node);
+
         for text in shared.into_keys() {
             self.set_members(&text, None, Destination::Peer(node), Members::default());
             self.shared_on_nodes.remove_all(&(node, text));

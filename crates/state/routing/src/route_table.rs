@@ -53,14 +53,17 @@ impl<K: Ord + Copy + Default, V: Copy> RouteTable<K, V> {
             }
             return in_trie;
         };
+
         let routes = self.shapes.entry(shape).or_default();
         let before = match value {
             Some(value) => routes.insert((fingerprint, key), value),
             None => routes.remove(&(fingerprint, key)),
         };
+
         if routes.is_empty() {
             self.shapes.remove(&shape);
         }
+
         let count = self.counts.entry(key).or_default();
         *count = *count + usize::from(value.is_some()) - usize::from(before.is_some());
         before
@@ -104,6 +107,7 @@ impl Shape {
             shape.wildcards |= u64::from(level == "+").checked_shl(shape.levels)?;
             shape.levels += 1;
         }
+
         Some(shape)
     }
 
@@ -125,6 +129,7 @@ impl Shape {
                 hash.update("/");
             }
         }
+
         let bits = u128::from_be_bytes(*hash.finalize().first_chunk()?);
         Some([(bits >> 64) as u64, bits as u64])
     }
@@ -172,12 +177,14 @@ mod tests {
                     model.retain(|(holder, _), _| *holder != key);
                     continue;
                 };
+
                 let before = match value {
                     Some(value) => model.insert((key, filter.clone()), value),
                     None => model.remove(&(key, filter.clone())),
                 };
                 prop_assert_eq!(table.set(key, &filter, value), before);
             }
+
             for topic in topics.iter().map(|levels| levels.join("/")).filter(|topic| !topic.is_empty()) {
                 let matching = model.iter().filter(|((_, filter), _)| filter_matches(filter, &topic));
                 let mut expected: Vec<_> = matching.map(|((key, _), value)| (*key, *value)).collect();
@@ -197,8 +204,10 @@ mod tests {
         for device in 0..5000 {
             table.set(1, &format!("cmd/{device}/#"), Some(true));
         }
+
         table.set(2, &deep, Some(true));
         assert_eq!((table.trie.len(), table.shapes.len()), (TRIE_ROUTES_MIN + 1, 1));
+
         table.remove_all(1);
         assert!(table.shapes.is_empty());
     }

@@ -135,6 +135,7 @@ impl OwnRoutes {
         } else if let Some(condition) = condition {
             self.conditions.insert(key.to_owned(), condition.to_owned());
         }
+
         self.set(key, members)
     }
 
@@ -207,11 +208,13 @@ impl OwnRoutes {
                 std::mem::replace(&mut route.members, members)
             }
         };
+
         let announced = announced_members(filter, before);
         let now = announced_members(filter, members);
         if announced == now {
             return None;
         }
+
         self.digest ^= route_hash(filter, announced) ^ route_hash(filter, now);
         self.sequence += 1;
         Some(RouteChange { incarnation: self.incarnation, sequence: self.sequence, route: self.route(filter, now) })

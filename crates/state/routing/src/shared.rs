@@ -133,8 +133,10 @@ impl<M: Ord + Clone> Group<M> {
                 candidate[8..].copy_from_slice(&draw_index.to_le_bytes());
                 of.score(&candidate)
             });
+
             draws.max()
         };
+
         eligible.max_by_key(drawn).map(|(member, _)| member.clone())
     }
 
@@ -159,11 +161,13 @@ impl<M: Ord + Clone> Group<M> {
         if weight == 0 {
             return None;
         }
+
         let mut place = match strategy {
             Strategy::RoundRobin => self.next_turn() % weight,
             Strategy::Random => draw.random % weight,
             Strategy::HashOfClient => draw.client_hash % weight,
         };
+
         let mut serves = |(member, state): (&M, &Member)| {
             if place < u64::from(state.weight) {
                 return Some(member.clone());
@@ -171,11 +175,13 @@ impl<M: Ord + Clone> Group<M> {
             place -= u64::from(state.weight);
             None
         };
+
         if strategy == Strategy::HashOfClient {
             let mut ranked: Vec<_> = eligible().collect();
             ranked.sort_by_key(|(member, _)| rank(member));
             return ranked.into_iter().find_map(serves);
         }
+
         eligible().find_map(&mut serves)
     }
 }

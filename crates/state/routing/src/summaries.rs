@@ -16,6 +16,7 @@ fn covers(summary: &str, filter: &str) -> bool {
     if filter.starts_with('$') && summary.starts_with(['+', '#']) {
         return false;
     }
+
     let mut levels = filter.split('/');
     for wanted in summary.split('/') {
         match (wanted, levels.next()) {
@@ -25,6 +26,7 @@ fn covers(summary: &str, filter: &str) -> bool {
             _ => {}
         }
     }
+
     levels.next().is_none()
 }
 
@@ -40,6 +42,7 @@ mod tests {
                 all.iter().flat_map(|path| levels.iter().map(move |level| format!("{path}/{level}"))).collect();
             all.extend(longer);
         }
+
         all.sort();
         all.dedup();
         all
@@ -49,6 +52,7 @@ mod tests {
     fn a_summary_matches_every_topic_of_the_filters_it_replaces() {
         let mut filters = paths(&["a", "", "$s", "+", "#"]);
         filters.retain(|filter| check_topic_filter(filter).is_ok());
+
         let topics = paths(&["a", "b", "", "$s"]);
         for (summary, filter) in filters.iter().flat_map(|one| filters.iter().map(move |other| (one, other))) {
             if covers(summary, filter) {

@@ -26,12 +26,14 @@ impl IncomingAliases {
         if alias == 0 || alias > max {
             return Err(Fault::TopicAliasInvalid); // MQTT-3.3.2-8, MQTT-3.3.2-9
         }
+
         if message.topic.is_empty() {
             let topic = self.0.get(&alias).ok_or(Fault::ProtocolError)?; // MQTT 5.0, 3.3.2.3.4
             Arc::make_mut(message).topic.push_str(topic);
         } else if self.0.get(&alias).is_none_or(|known| **known != *message.topic) {
             self.0.insert(alias, Arc::from(message.topic.as_str()));
         }
+
         Ok(())
     }
 }
@@ -52,6 +54,7 @@ impl OutgoingAliases {
         if self.max == 0 {
             return None;
         }
+
         let (place, is_new) = match self.topics.iter().position(|known| **known == *topic) {
             Some(place) => (place, false),
             None if self.topics.len() < usize::from(self.max) => {
@@ -60,6 +63,7 @@ impl OutgoingAliases {
             }
             None => return None,
         };
+
         let alias = NonZeroU16::MIN.saturating_add(u16::try_from(place).ok()?);
         Some(OutgoingAlias { alias, is_new })
     }

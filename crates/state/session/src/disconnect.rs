@@ -127,10 +127,12 @@ pub fn disconnect_plan(cause: DisconnectCause, phase: Phase, protocol: Option<Pr
         DisconnectCause::Refused(refusal) => (reason_for_refusal(refusal), refusal.reason_code()),
         DisconnectCause::ClosedByBroker(order) => reason_for_close(order),
     };
+
     let protocol = match cause {
         DisconnectCause::Undecodable(fault) => protocol.or_else(|| fault.protocol()),
         _ => protocol,
     };
+
     let disconnect_packet = match (code, phase, protocol) {
         (None, ..) | (_, _, None) => DisconnectPacket::NoPacket,
         (Some(code), Phase::Open, Some(Protocol::V5)) => DisconnectPacket::Disconnect(code),
@@ -139,6 +141,7 @@ pub fn disconnect_plan(cause: DisconnectCause, phase: Phase, protocol: Option<Pr
             packet_before_connack(cause, code, protocol)
         }
     };
+
     DisconnectPlan {
         reason,
         disconnect_packet,
@@ -182,6 +185,7 @@ fn packet_before_connack(cause: DisconnectCause, code: ReasonCode, protocol: Pro
         Protocol::V31 | Protocol::V311 => code.v3_return_code().is_some(),
         Protocol::V5 => true,
     };
+
     let code = match cause {
         DisconnectCause::ClosedByBroker(
             CloseReason::Shutdown | CloseReason::Drained | CloseReason::Rebalanced | CloseReason::Moved,
@@ -190,6 +194,7 @@ fn packet_before_connack(cause: DisconnectCause, code: ReasonCode, protocol: Pro
         _ if has_code => code,
         _ => return DisconnectPacket::NoPacket,
     };
+
     DisconnectPacket::ConnAck(protocol, code)
 }
 

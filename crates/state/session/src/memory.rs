@@ -143,10 +143,12 @@ mod tests {
         let weighed = memory.charge_message(&message);
         let alone = memory.used();
         assert!((1000..1200).contains(&alone), "{alone}");
+
         let first = weighed.charge_delivery();
         let both = [first.clone(), first];
         drop(weighed);
         assert_eq!(memory.used(), alone + 2 * DELIVERY_BYTES);
+
         drop(both);
         assert_eq!(memory.used(), 0);
     }

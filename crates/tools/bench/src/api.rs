@@ -51,6 +51,7 @@ impl Api {
         let mut attempts = 0;
         loop {
             attempts += 1;
+
             let (reason, is_temporary) = match self.exchange(method, path, body).await {
                 Ok((200..=299, body)) => return Ok(body),
                 Ok((404, body)) if method == "DELETE" => return Ok(body),
@@ -63,12 +64,14 @@ impl Api {
                 }
                 Err(error) => (error.to_string(), self.has_responded || attempts < self.nodes.len()),
             };
+
             if !is_temporary || Instant::now() >= deadline {
                 let option = self.option;
                 let node = &self.nodes[0].0.authority;
                 let scheme = if self.nodes[0].0.is_tls { "https" } else { "http" };
                 return Err(Failure::new(format!("{method} {path} at {option} {scheme}://{node} failed: {reason}")));
             }
+
             self.connection = None;
             self.nodes.rotate_left(1);
             tokio::time::sleep(RETRY_DELAY).await;
@@ -83,10 +86,12 @@ impl Api {
              Content-Length: {}\r\n\r\n{body}",
             body.len()
         );
+
         let connection = match self.connection.take().filter(HttpConnection::is_usable) {
             Some(connection) => connection,
             None => HttpConnection::open(server.endpoint(), Instant::now() + CONNECT_TIMEOUT).await?,
         };
+
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let response = self.connection.insert(connection).exchange(request.as_bytes(), deadline).await?;
         self.has_responded = true;

@@ -121,24 +121,31 @@ pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report,
             last_completed_at: begin,
         }),
     });
+
     let pids = &arguments.measured.server_pid;
     let own_before = Usage::own_cpu_us();
     let servers_before = Usage::of_processes(pids)?;
     let (leave, left) = watch::channel(false);
     let mut tasks = JoinSet::new();
+
     let bar = progress::bar(count, "connects");
     open_all(arguments, &shared, &left, &mut tasks, &bar).await?;
     bar.finish_and_clear();
+
     let own = Usage::own_cpu_us() - own_before;
     let ramp = Usage::of_processes(pids)? - servers_before;
     wait_for_hold_period(arguments.hold_s, &shared).await;
+
     let held = Usage::of_processes(pids)? - servers_before;
     let lost_while_held = shared.tally().lost;
+
     // The send cannot fail, because the channel's receiver `left` still exists.
     let _ = leave.send(true);
+
     while let Some(ended) = tasks.join_next().await {
         ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))?;
     }
+
     let tally = shared.tally();
     let ramp_s = (tally.last_completed_at - begin).as_secs_f64();
     let each = |amount: f64| if tally.connected == 0 { 0.0 } else { round(amount / tally.connected as f64) };
@@ -191,6 +198,7 @@ async fn open_all(
     let inflight = max_in_flight(arguments);
     let permits = Arc::new(Semaphore::new(inflight as usize));
     let closed = |_| Failure::new("the semaphore that limits connects in flight was closed");
+
     let schedule = arguments.rate.map(|rate| Schedule::new(Instant::now(), rate));
     let timer = PreciseTimer::new()?;
     for number in 0..shared.devices.ids().count() {
@@ -204,11 +212,13 @@ async fn open_all(
             }
             None => None,
         };
+
         let permit = Arc::clone(&permits).acquire_owned().await.map_err(closed)?;
         let due = due.unwrap_or_else(Instant::now);
         tasks.spawn(run_device(Arc::clone(shared), number, due, permit, left.clone()));
         bar.set_position(number);
     }
+
     // All permits are free again once no connect is waiting for its CONNACK.
     permits.acquire_many(inflight).await.map_err(closed).map(|_| ())
 }
@@ -239,7 +249,9 @@ async fn run_device(
             }
         }
     };
+
     drop(permit);
+
     let left_by_itself = connection
         .hold(async move {
             // The wait cannot fail, because the channel's sender outlives all connections.
@@ -257,6 +269,7 @@ async fn wait_for_hold_period(hold_s: u32, shared: &Shared) {
     let bar = progress::bar(hold_s.into(), "s held");
     let mut ticks = interval(progress::REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
     loop {
         tokio::select! {
             () = sleep_until(end.into()) => break,
@@ -266,6 +279,7 @@ async fn wait_for_hold_period(hold_s: u32, shared: &Shared) {
             }
         }
     }
+
     bar.finish_and_clear();
 }
 
@@ -280,15 +294,19 @@ impl Report {
             self.mode.replace('_', " "),
             self.connack.to_line()
         );
+
         if let Some(suback) = &self.suback {
             text.push_str(&format!("SUBACK   {}\n", suback.to_line()));
         }
+
         if self.failed > 0 {
             text.push_str(&format!("failed   {}\n", format_connect_errors(&self.failures)));
         }
+
         if self.hold_s > 0 || self.lost_while_held > 0 {
             text.push_str(&format!("held     {} s, {} lost\n", self.hold_s, self.lost_while_held));
         }
+
         text.push_str(&format!("client   {:.2} us of CPU time per connect\n", self.client_cpu_us_per_connect));
         if let (Some(cpu_us), Some(bytes)) =
             (self.server_cpu_us_per_connect, self.server_rss_growth_bytes_per_connection)
@@ -297,6 +315,7 @@ impl Report {
                 "servers  {cpu_us:.2} us of CPU time per connect, {bytes:.0} bytes per connection\n"
             ));
         }
+
         text
     }
 }

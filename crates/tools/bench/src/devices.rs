@@ -51,10 +51,12 @@ impl Devices {
                  ulimit -n"
             )));
         }
+
         let mut resolved = Vec::with_capacity(targets.len());
         for target in targets {
             resolved.push(Server::mqtt(target, tls).await?);
         }
+
         Ok(Devices {
             targets: resolved,
             ids,
@@ -86,6 +88,7 @@ impl Devices {
             }
             (None, password) => (self.username.as_deref(), password.clone()),
         };
+
         let connect =
             Connect::new(self.version, &client_id).keep_alive(self.keep_alive_s).account(username, password.as_deref());
         let connect = if self.persistent { connect.persistent(false) } else { connect };

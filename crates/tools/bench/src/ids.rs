@@ -78,6 +78,7 @@ pub(crate) fn push_decimal(number: u64, digits: usize, into: &mut Vec<u8>) {
         rest /= 10;
         used += 1;
     }
+
     into.extend(reversed[..used.max(digits.min(reversed.len()))].iter().rev());
 }
 
@@ -106,9 +107,11 @@ mod tests {
         let mut path = Vec::new();
         space.push_url_encoded(0, &mut path);
         assert_eq!(path, b"a%2F%227");
+
         let mut json = Vec::new();
         space.push_json_escaped(0, &mut json);
         assert_eq!(json, b"a/\\\"7");
+
         let mut base64 = Vec::new();
         space.push_base64(0, &mut base64);
         assert_eq!(base64, b"YS8iNw==");

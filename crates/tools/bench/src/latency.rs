@@ -91,8 +91,10 @@ mod tests {
         for ms in 1..=1_000 {
             latencies.record(Duration::from_millis(ms));
         }
+
         let summary = latencies.summary();
         assert_eq!(summary.count, 1_000);
+
         for (got, ms) in
             [(summary.p50_us, 500.0), (summary.p90_us, 900.0), (summary.p99_us, 990.0), (summary.p99_9_us, 999.0)]
         {

@@ -23,11 +23,13 @@ impl Usage {
                 let path = format!("/proc/{pid}/{name}");
                 kernel::read(&path).map_err(|error| Failure::io(format!("cannot read {path}"), &error))
             };
+
             let malformed = |name: &str| Failure::new(format!("/proc/{pid}/{name} has an unexpected format"));
             let ticks = parse_cpu_ticks(&read("stat")?).ok_or_else(|| malformed("stat"))?;
             sum.cpu_us += ticks.saturating_mul(1_000_000) / rustix::param::clock_ticks_per_second().max(1);
             sum.rss_bytes += parse_rss_bytes(&read("smaps_rollup")?).ok_or_else(|| malformed("smaps_rollup"))?;
         }
+
         Ok(sum)
     }
 

@@ -59,23 +59,28 @@ impl RequestTemplate {
                 "--path-template must start with / and contain no whitespace or control characters: {path:?}"
             )));
         }
+
         let method = match wanted.method {
             Method::Get => "GET",
             Method::Post => "POST",
         };
         let mut head = vec![Part::Fixed(format!("{method} {}", url.base).into_bytes())];
         head.extend(parse_template(path, &Part::IdInPath));
+
         let mut lines = format!(" HTTP/1.1\r\nHost: {}\r\n", url.authority);
         if let Some(authorization) = wanted.authorization {
             lines.push_str(&format!("Authorization: {authorization}\r\n"));
         }
+
         let sends_body = wanted.body.is_some() || wanted.method == Method::Post;
         lines.push_str(if sends_body { "Content-Length: " } else { "\r\n" });
         head.push(Part::Fixed(lines.into_bytes()));
+
         let body = sends_body.then(|| {
             let kind = if wanted.body.is_some() { "\r\nContent-Type: application/json\r\n\r\n" } else { "\r\n\r\n" };
             (kind.as_bytes().to_vec(), parse_template(wanted.body.unwrap_or_default(), &Part::IdInJson))
         });
+
         Ok(RequestTemplate { head, body })
     }
 
@@ -84,6 +89,7 @@ impl RequestTemplate {
     pub(crate) fn render(&self, ids: &IdSpace, place: u64, request: &mut Vec<u8>, scratch: &mut Vec<u8>) {
         request.clear();
         push_parts(&self.head, ids, place, request);
+
         if let Some((behind_length, body)) = &self.body {
             scratch.clear();
             push_parts(body, ids, place, scratch);
@@ -107,6 +113,7 @@ fn parse_template(template: &str, plain: &Part) -> Vec<Part> {
         parts.push(part.clone());
         rest = &rest[at + mark.len()..];
     }
+
     parts.push(Part::Fixed(rest.as_bytes().to_vec()));
     parts
 }
@@ -170,6 +177,7 @@ mod tests {
             body: Some("{\"key\":\"{id_base64}\",\"x\":\"{id}\"}"),
             authorization: None,
         };
+
         assert_eq!(
             written("http://h:2379", wanted),
             "POST /v3/kv/range HTTP/1.1\r\nHost: h:2379\r\nContent-Length: 30\r\n\
@@ -182,6 +190,7 @@ mod tests {
         let ids = IdSpace::new(&IdArguments { id_prefix: "a\"".to_owned(), id_digits: 3, id_start: 1 }, 10);
         let url = HttpUrl::parse("http://h").unwrap();
         let template = RequestTemplate::batch(&url, 3, Some("Basic eDp5")).unwrap();
+
         let mut request = Vec::new();
         let mut scratch = Vec::new();
         template.render(&ids, 8, &mut request, &mut scratch);

@@ -10,9 +10,11 @@ pub(crate) fn run<T>(threads: u16, measurement: impl Future<Output = Result<T, F
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
+
     if threads > 1 {
         builder.worker_threads(threads.into());
     }
+
     let runtime = builder.enable_all().build().map_err(|error| Failure::io("cannot start the runtime", &error))?;
     runtime.block_on(measurement)
 }

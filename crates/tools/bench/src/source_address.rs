@@ -14,6 +14,7 @@ pub(crate) fn loopback_source(number: u64, target: IpAddr) -> Option<IpAddr> {
     if !target.is_loopback() || !rollcall_platform::net::has_loopback_range() {
         return None;
     }
+
     let address = number / CONNECTIONS_PER_ADDRESS % ADDRESS_COUNT;
     let third = (address / 250) as u8;
     let fourth = (address % 250) as u8 + 1;
@@ -29,11 +30,13 @@ mod tests {
         if !rollcall_test_platforms::linux_provides("other loopback addresses") {
             return;
         }
+
         let loopback = "127.0.0.1".parse().unwrap();
         let source = |number| loopback_source(number, loopback).unwrap().to_string();
         assert_eq!(source(0), "127.1.0.1");
         assert_eq!(source(1_999), "127.1.0.1");
         assert_eq!(source(2_000), "127.1.0.2");
+
         assert_eq!(source(2_000 * 250), "127.1.1.1");
         assert_eq!(source(2_000 * 62_499), "127.1.249.250");
         assert_eq!(source(2_000 * 62_500), "127.1.0.1");

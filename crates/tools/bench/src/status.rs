@@ -109,6 +109,7 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
             "{connections} connections need more open files than the limit allows; raise it with ulimit -n"
         )));
     }
+
     let authorization = if arguments.no_auth { None } else { arguments.account.authorization()? };
     let wanted = RequestSpec {
         method: arguments.method,
@@ -116,6 +117,7 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
         body: arguments.body_template.as_deref(),
         authorization: authorization.as_deref(),
     };
+
     let mut targets = Vec::with_capacity(arguments.url.len());
     for url in &arguments.url {
         let url = HttpUrl::parse(url)?;
@@ -125,6 +127,7 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
         };
         targets.push(Target { server: Server::http(&url, &arguments.tls).await?, template });
     }
+
     let begin = Instant::now();
     let warm_up_end = begin + Duration::from_millis(arguments.warm_up_ms.into());
     let end = warm_up_end + Duration::from_secs(arguments.duration_s.into());
@@ -138,21 +141,27 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
         is_batched: arguments.batch.is_some(),
         tally: Mutex::new(Tally::new()?),
     });
+
     let mut tasks = JoinSet::new();
     for number in 0..connections {
         tasks.spawn(run_connection(Arc::clone(&shared), number, arguments.seed.wrapping_add(number.into())));
     }
+
     let pids = &arguments.measured.server_pid;
     sleep_until(warm_up_end.into()).await;
+
     let own_before = Usage::own_cpu_us();
     let servers_before = Usage::of_processes(pids)?;
     show_progress(&shared, arguments.duration_s).await;
     let own = Usage::own_cpu_us() - own_before;
     let servers = Usage::of_processes(pids)? - servers_before;
+
     while let Some(ended) = tasks.join_next().await {
         ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
     }
+
     let mut tally = shared.tally();
+
     // Record each scheduled query that was never sent as having waited until the measurement ended. Omitting it would
     // hide the worst part of a server stall.
     let mut not_started = 0;
@@ -162,6 +171,7 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
             not_started += 1;
         }
     }
+
     let answers = tally.response_count();
     let each = |us: u64| if answers == 0 { 0.0 } else { round(us as f64 / answers as f64) };
     Ok(Report {
@@ -194,6 +204,7 @@ async fn show_progress(shared: &Shared, duration_s: u32) {
     let bar = progress::bar(duration_s.into(), "s");
     let mut ticks = interval(progress::REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
     loop {
         tokio::select! {
             () = sleep_until(shared.end.into()) => break,
@@ -205,6 +216,7 @@ async fn show_progress(shared: &Shared, duration_s: u32) {
             }
         }
     }
+
     bar.finish_and_clear();
 }
 
@@ -215,6 +227,7 @@ async fn run_connection(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(
     let mut random = SmallRng::seed_from_u64(seed);
     let mut connection: Option<HttpConnection> = None;
     let mut connected_before = false;
+
     let mut request = Vec::with_capacity(512);
     let mut scratch = Vec::new();
     let mut now = Instant::now();
@@ -228,6 +241,7 @@ async fn run_connection(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(
             timer.sleep_until(due).await?;
             now = Instant::now();
         }
+
         if now >= shared.end {
             if due < shared.end && due >= shared.warm_up_end {
                 let mut tally = shared.tally();
@@ -236,13 +250,16 @@ async fn run_connection(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(
             }
             return Ok(());
         }
+
         let place = random.random_range(0..shared.ids.count());
         target.template.render(&shared.ids, place, &mut request, &mut scratch);
+
         if shared.schedule.is_none() {
             // Restart the clock: building a request with up to 1000 ids must not count as latency.
             now = Instant::now();
             due = now;
         }
+
         let deadline = now + shared.timeout;
         let outcome = async {
             let link = match connection.take().filter(HttpConnection::is_usable) {
@@ -256,6 +273,7 @@ async fn run_connection(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(
                 }
             };
             let response = link.exchange(&request, deadline).await?;
+
             // Take the time before parsing, so that parsing does not count as latency.
             let arrived = Instant::now();
             let said = match shared.is_batched {
@@ -265,7 +283,9 @@ async fn run_connection(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(
             Ok::<_, ExchangeError>((response.status, said, arrived))
         }
         .await;
+
         now = Instant::now();
+
         // Without a fixed rate, responses that arrive after the measurement has ended are ignored. At a fixed rate
         // every scheduled query counts, however late its response.
         let counts = due >= shared.warm_up_end && (now <= shared.end || shared.schedule.is_some());
@@ -276,6 +296,7 @@ async fn run_connection(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(
                 if counts {
                     shared.tally().record_error(&error);
                 }
+
                 if matches!(error, ExchangeError::Connect(_)) {
                     sleep(RECONNECT_DELAY).await;
                     now = Instant::now();
@@ -296,21 +317,27 @@ impl Report {
             self.mode.replace('_', " "),
             self.latency.to_line()
         );
+
         if self.batch > 1 {
             text.push_str(&format!("ids      {:.0}/s in batches of {}\n", self.ids_per_s, self.batch));
         }
+
         text.push_str(&format!("codes    {}\n", format_counts(&self.codes)));
         text.push_str(&format!("bodies   {}\n", format_counts(&self.bodies)));
+
         if !self.errors.is_empty() {
             text.push_str(&format!("errors   {}\n", format_counts(&self.errors)));
         }
+
         if self.not_started > 0 {
             text.push_str(&format!("late     {} scheduled queries were never sent\n", self.not_started));
         }
+
         text.push_str(&format!("client   {:.2} us of CPU time per response\n", self.client_cpu_us_per_answer));
         if let Some(cpu_us) = self.server_cpu_us_per_answer {
             text.push_str(&format!("servers  {cpu_us:.2} us of CPU time per response\n"));
         }
+
         text
     }
 }

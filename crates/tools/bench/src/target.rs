@@ -66,6 +66,7 @@ impl Server {
         let Some(host) = tls_host else {
             return Ok(Server { settings: Settings { address, tls: None }, endpoint: address.into() });
         };
+
         let file = tls.ca_file.as_deref().filter(|file| !file.is_empty()).map(Path::new);
         let authorities = ClientTls::from_ca_file(CA_OPTION, file)?.authorities.map(|certificates| certificates.pem);
         let tls = Some(Arc::new(TlsSettings { host: host.to_owned(), authorities }));
@@ -115,6 +116,7 @@ impl TryFrom<Settings> for Server {
                 Endpoint::with_tls(settings.address, &tls.host, client.config)?
             }
         };
+
         Ok(Server { settings, endpoint })
     }
 }
@@ -136,6 +138,7 @@ fn parse_broker(target: &str) -> Result<(&str, Option<&str>), String> {
     let Some((host, _)) = authority.rsplit_once(':') else {
         return Err(format!("{target} has no port; write it as {target}:{usual_port}"));
     };
+
     Ok((authority, is_tls.then_some(host.trim_matches(['[', ']']))))
 }
 

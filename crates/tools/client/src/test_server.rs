@@ -38,6 +38,7 @@ where
             connections.spawn(handle(stream));
         }
     });
+
     LoopbackServer { address, tasks }
 }
 
@@ -58,6 +59,7 @@ where
                     first.get_or_insert(line);
                     continue;
                 }
+
                 let response = answer(first.take().unwrap()).await;
                 if write.write_all(response.as_bytes()).await.is_err() {
                     return;

@@ -79,9 +79,11 @@ pub fn run(arguments: &CallArguments) -> Result<(), Failure> {
     let timeout = Duration::from_millis(arguments.timeout_ms) + HTTP_TIMEOUT_MARGIN;
     let agent = web_client::agent(&target.url, target.ca_file.as_deref(), timeout)?;
     let mut request = agent.post(format!("{}{}", target.url.trim_end_matches('/'), request_target(arguments)));
+
     if let Some(authorization) = &target.authorization() {
         request = request.header("Authorization", authorization);
     }
+
     let mut response = request.send(sent.as_slice()).map_err(|error| transport_failure(&error))?;
     let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
     let body = body.map_err(|error| unknown(&error.to_string()))?;
@@ -92,6 +94,7 @@ pub fn run(arguments: &CallArguments) -> Result<(), Failure> {
         None if result.reason.is_none() => output::line("acknowledged"),
         None => Ok(()),
     };
+
     check_result(&result).and(printed)
 }
 
@@ -103,14 +106,17 @@ fn request_target(arguments: &CallArguments) -> String {
         target.extend(value.map(|value| format!("&{name}={}", encode_segment(value))));
     };
     add("topic", Some(&arguments.topic));
+
     add("reply_topic", arguments.reply_topic.as_ref());
     add("id_format", arguments.id_format.as_ref());
     add("client_id", arguments.as_client.as_ref());
     add("ContentType", arguments.content_type.as_ref());
+
     for (number, (name, value)) in arguments.user_property.iter().enumerate() {
         add(&format!("UserProp.{number}.Key"), Some(name));
         add(&format!("UserProp.{number}.Value"), Some(value));
     }
+
     target
 }
 

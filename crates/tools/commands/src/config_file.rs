@@ -17,5 +17,6 @@ pub fn load(path: Option<&Path>) -> Result<LoadedConfig, Failure> {
             Err(_) => {}
         }
     }
+
     Config::load(path, variables).map_err(|error| Failure::from_messages(error.messages()))
 }

@@ -19,19 +19,23 @@ impl Address {
         if url.contains('@') {
             return Err("the address must not contain credentials; use --user".to_owned());
         }
+
         let (tls, authority) = match url.split_once("://") {
             Some(("mqtt", rest)) => (false, rest.trim_end_matches('/')),
             Some(("mqtts", rest)) => (true, rest.trim_end_matches('/')),
             _ => return Err(format!("{url:?} must begin with mqtt:// or mqtts://; {}", Port::Mqtt.advice())),
         };
+
         let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
             Some((host, port)) => (host, port.parse().map_err(|_| format!("{url:?} has an invalid port"))?),
             None => (authority, if tls { TLS_PORT } else { PLAIN_PORT }),
         };
+
         let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         if host.is_empty() || (bracketed.is_none() && host.contains([':', '/', '[', ']', ' '])) {
             return Err(format!("{url:?} has an invalid host; put an IPv6 address in brackets"));
         }
+
         Ok(Address { host: bracketed.unwrap_or(host).to_owned(), port, tls })
     }
 }

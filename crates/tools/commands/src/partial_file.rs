@@ -63,10 +63,12 @@ mod tests {
             Err(Failure::new("cut"))
         });
         assert!(failed.is_err() && fs::read_dir(folder.path()).unwrap().next().is_none());
+
         PartialFile::create_beside(&path)
             .unwrap()
             .write_and_commit(|file| file.write_all(b"x").map_err(|e| Failure::io("", &e)))
             .unwrap();
+
         assert_eq!(fs::read(&path).unwrap(), b"x");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, FILE_MODE);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);

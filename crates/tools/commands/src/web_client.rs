@@ -57,6 +57,7 @@ pub(crate) fn describe_error(error: &ureq::Error, port: Port) -> String {
     if let Some(cause) = rollcall_outbound_tls::certificate_error::explain(&text, "--ca-file") {
         return cause;
     }
+
     let cause = match error {
         ureq::Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => {
             return format!("{text}; check that the node is running and that --url is correct");
@@ -70,6 +71,7 @@ pub(crate) fn describe_error(error: &ureq::Error, port: Port) -> String {
         }
         _ => "",
     };
+
     format!("{text}; {cause}check the scheme and port of --url: {}", port.advice())
 }
 

@@ -37,10 +37,12 @@ impl Connector for TlsConnector {
         let name = ServerName::try_from(host.to_owned()).map_err(|_| Error::Tls("invalid host name"))?;
         let mut session = ClientConnection::new(self.config.clone(), name)?;
         let Some(tcp) = TcpConnector::default().connect(details, None::<()>)? else { return Ok(None) };
+
         let tcp: Box<dyn Transport> = Box::new(tcp);
         let mut socket = TransportAdapter::new(tcp, details.current_time.clone());
         socket.set_timeout(details.timeout);
         session.complete_io(&mut socket)?;
+
         let buffers = LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
         Ok(Some(TlsTransport { session, socket, buffers }))
     }

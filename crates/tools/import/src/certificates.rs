@@ -23,8 +23,10 @@ pub fn read(files: &dyn Files, path: &Path, report: &mut Report) -> Result<Vec<C
     let file = column(&table, FILE_COLUMNS).ok_or_else(no_header)?;
     let client_id = column(&table, &["clientid", "deviceid"]);
     let state = column(&table, &["state", "status"]);
+
     table.key_column = client_id;
     report_unused_columns(&table, &[Some(file), client_id, state], &list, report);
+
     let mut certificates = Vec::new();
     for (at, cells) in rows(&table, &list, report)? {
         let cell = |column: Option<usize>| column.map_or("", |index| cells[index].as_str());
@@ -33,10 +35,12 @@ pub fn read(files: &dyn Files, path: &Path, report: &mut Report) -> Result<Vec<C
             Err(why) => report.skipped(&at, why),
         }
     }
+
     if certificates.is_empty() {
         let cause = report.findings().last().map(|last| format!("; {}: {}", last.at, last.reason)).unwrap_or_default();
         return Err(format!("{} contains no certificate that can be imported{cause}", list.whole()));
     }
+
     Ok(certificates)
 }
 
@@ -44,12 +48,14 @@ fn registration(files: &dyn Files, path: &Path, client_id: &str, state: &str) ->
     if let Some(problem) = spreadsheet_artifact(client_id) {
         return Err(format!("the client id {client_id:?} {problem}"));
     }
+
     let state = match state.to_ascii_uppercase().as_str() {
         "" | "ACTIVE" => CertificateState::Active,
         "INACTIVE" => CertificateState::Inactive,
         "REVOKED" => CertificateState::Revoked,
         _ => return Err("the state must be active, inactive or revoked".to_owned()),
     };
+
     Ok(GivenCertificate {
         certificate: read_certificates(files, path)?,
         client_id: (!client_id.is_empty()).then(|| client_id.to_owned()),

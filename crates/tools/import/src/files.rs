@@ -36,6 +36,7 @@ impl TextFile {
             }
             _ => rollcall_text_files::decode_text(&bytes).map_err(|error| error.to_string()),
         };
+
         let text = text.map_err(|why| format!("{name}: {why}"))?;
         Ok(TextFile { name: name.into(), text: text.replace("\r\n", "\n").replace('\r', "\n") })
     }

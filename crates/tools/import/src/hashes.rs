@@ -38,6 +38,7 @@ pub(crate) fn parse(text: &str) -> Result<ForeignHash, String> {
         Some(rest) => ForeignHash::parse(&format!("$pbkdf2${rest}")),
         None => ForeignHash::parse(text),
     };
+
     parsed.map_err(|error| error.to_string())
 }
 

@@ -67,6 +67,7 @@ impl Plan {
         let imported: HashSet<&str> = self.users.iter().map(|user| user.name.as_str()).chain(named).collect();
         let may_apply = |name: &str| name.contains('*') || name.contains("${") || imported.contains(name);
         let earlier = stored.iter().filter(|policy| !policy.name.starts_with(set.prefix)).take(place);
+
         earlier
             .filter(|policy| policy.effect == Effect::Allow && policy.username.as_deref().is_none_or(may_apply))
             .filter(|policy| policy.actions.iter().any(|action| *action != Action::Connect))

@@ -59,6 +59,7 @@ fn convert_level(level: &str, variables: Variables) -> Option<String> {
             rest = &rest[first.len_utf8()..];
         }
     }
+
     Some(converted)
 }
 
@@ -80,20 +81,24 @@ pub(crate) fn resource(
         );
         return None;
     }
+
     let levels: Vec<String> = filter.split('/').map_while(|level| convert_level(level, variables)).collect();
     let converted = levels.join("/");
     let is_complete = levels.len() == filter.split('/').count();
     if is_complete && is_valid_resource(&converted) {
         return Some(converted);
     }
+
     let cause = match is_complete {
         true => "the topic is too long or is not a valid filter",
         false => "a policy cannot match `*`, `${…}`, `%u` or `%c` in this topic as the original does",
     };
+
     if effect == Effect::Allow {
         report.skipped(at, cause);
         return None;
     }
+
     let wider = Some(format!("{converted}/#")).filter(|wider| !levels.is_empty() && is_valid_resource(wider));
     let wider = wider.unwrap_or_else(|| "#".to_owned());
     report.differs(at, format!("{cause}, so all of {wider} is denied"));
@@ -162,10 +167,12 @@ impl PolicyList {
                 .filter(|resource| one.effect == Effect::Deny || names_point_to_point(resource))
                 .filter_map(point_to_point_part)
                 .collect();
+
             if one.actions.contains(&Action::Pub) && !resources.is_empty() {
                 named.push(Policy { actions: vec![Action::Pub], resources, ..one.clone() });
             }
         }
+
         named.truncate(named.iter().rposition(|one| one.effect == Effect::Allow).map_or(0, |last| last + 1));
         self.policies.splice(position..position, named);
     }
@@ -178,6 +185,7 @@ impl PolicyList {
         report: &mut Report,
     ) -> Result<PolicySet, String> {
         self.allow_named_point_to_point();
+
         let numbered = (1..).zip(self.policies).map(|(n, policy)| Policy { name: format!("{prefix}{n}"), ..policy });
         let name = format!("{prefix}deny-rest");
         report.differs(
@@ -187,6 +195,7 @@ impl PolicyList {
                  before it with `rollcall policies move`"
             ),
         );
+
         let deny_rest =
             Policy { name, ..policy(Effect::Deny, &[Action::Connect, Action::Pub, Action::Sub], None, &[]) };
         let policies: Vec<Policy> = numbered.chain([deny_rest]).collect();
@@ -197,6 +206,7 @@ impl PolicyList {
                 policies.len()
             ));
         }
+
         Ok(PolicySet { at, prefix, policies })
     }
 }

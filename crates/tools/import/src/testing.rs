@@ -33,6 +33,7 @@ pub(crate) fn allows(plan: &Plan, client: &str, action: Action, resource: &str) 
     let policies = [plan.policies.as_ref().unwrap().policies.clone(), Policy::initial_list(Vec::new())].concat();
     let compiled = CompiledPolicies::new(&policies, Effect::Allow);
     assert_eq!(compiled.compile_errors(), []);
+
     let (username, client_id) = client.split_once('@').unwrap_or((client, "id"));
     let request = AccessRequest {
         action,
@@ -47,6 +48,7 @@ pub(crate) fn allows(plan: &Plan, client: &str, action: Action, resource: &str) 
         credential_rules: None,
         certificate: None,
     };
+
     compiled.decide(&request).allowed
 }
 

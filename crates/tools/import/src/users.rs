@@ -44,6 +44,7 @@ pub(crate) fn accept(candidates: Vec<NewUser>, file: &TextFile, report: &mut Rep
             users.push(Some(user));
         }
     }
+
     let mut users: Vec<NewUser> = users.into_iter().flatten().collect();
     if users.is_empty() {
         let whole = file.whole();
@@ -51,6 +52,7 @@ pub(crate) fn accept(candidates: Vec<NewUser>, file: &TextFile, report: &mut Rep
         let cause = first.map(|finding| format!("; {}: {}", finding.at, finding.reason)).unwrap_or_default();
         return Err(format!("{whole} contains no user that can be imported{cause}"));
     }
+
     report_suspicious_values(&users, report);
     hashes::report_salt_encoding(&file.text, &file.whole(), report);
     hash_many_clear_passwords(&mut users, file, report);
@@ -68,6 +70,7 @@ fn report_suspicious_values(users: &[NewUser], report: &mut Report) {
             report.differs(&user.at, "a spreadsheet may have changed the password; format the column as text");
         }
     }
+
     let mut digests = users.iter().filter(|user| user.clear_password().is_some_and(hashes::is_hex_digest));
     if let Some(first) = digests.next() {
         let reason = format!(
@@ -83,11 +86,13 @@ fn hash_many_clear_passwords(users: &mut [NewUser], file: &TextFile, report: &mu
     if users.iter().filter(|user| matches!(user.credential, Credential::Clear(_))).count() <= CLEAR_PASSWORDS_MAX {
         return;
     }
+
     for user in users {
         if let Credential::Clear(password) = &user.credential {
             user.credential = Credential::Hash(ForeignHash::from_clear_password(password.as_bytes()));
         }
     }
+
     report.differs(
         &file.whole(),
         format!(
@@ -127,22 +132,27 @@ pub(crate) fn rows(
         if names == header {
             continue;
         }
+
         // In another column, such a word is a value, like the role `user`.
         for (name, title) in names.iter_mut().zip(&header) {
             if !is_login_column(title) && ORDINARY_WORDS.contains(&name.as_str()) {
                 name.clear();
             }
         }
+
         if is_header(&names, &header, table.key_column) {
             return Err(format!("{}: line {line}: another header begins; keep the files separate", file.whole()));
         }
+
         names.retain(|name| NAME_COLUMNS.contains(&name.as_str()) || is_word_for_password(name));
         if !names.is_empty() && reported.insert(names) {
             let reason = "this row resembles the header of a joined file, but is read as data, as are similar rows";
             report.differs(&file.at(line), reason);
         }
+
         rows.push((file.at(line), cells));
     }
+
     Ok(rows)
 }
 
@@ -159,6 +169,7 @@ fn is_header(keys: &[String], header: &[String], name_column: Option<usize>) -> 
     let Some(name) = name_column.map(|column| &keys[column]) else { return false };
     let has = |names: &[&str]| keys.iter().any(|key| names.contains(&key.as_str()));
     let is_example_login = ORDINARY_WORDS.contains(&name.as_str()) && has(&["password"]);
+
     // Other columns can hold any word, such as the login method `username`, so they alone prove nothing.
     let name_is_title = is_login_column(name) || header.contains(name);
     let password_is_title = (keys.iter().zip(header))
@@ -174,12 +185,15 @@ pub fn plan(files: &dyn Files, path: &Path) -> Result<Plan, String> {
         || format!("{}: found no header with the columns username, and password or password_hash", file.whole());
     let mut table = Table::find(&file.text, NAME_COLUMNS).ok_or_else(no_header)?;
     let password = column(&table, &["password"]);
+
     let hash = column(&table, &["passwordhash", "hash"]);
     table.exact_column = password;
+
     let name = column(&table, NAME_COLUMNS).filter(|_| password.or(hash).is_some()).ok_or_else(no_header)?;
     if column(&table, &["salt"]).is_some() {
         return Err(format!("{}: the file has a column salt; use `rollcall import emqx --users`", file.whole()));
     }
+
     report_unused_columns(&table, &[Some(name), password, hash], &file, &mut report);
     let mut candidates = Vec::new();
     for (at, cells) in rows(&table, &file, &mut report)? {
@@ -189,11 +203,13 @@ pub fn plan(files: &dyn Files, path: &Path) -> Result<Plan, String> {
             ("", hash) => hashes::parse(hash).map(Credential::Hash),
             _ => Err("the row has both a password and a hash; keep one".to_owned()),
         };
+
         match credential {
             Ok(credential) => candidates.push(NewUser { at, name: cells[name].clone(), credential }),
             Err(why) => report.skipped(&at, why),
         }
     }
+
     let users = accept(candidates, &file, &mut report)?;
     Ok(Plan { users, report, ..Plan::default() })
 }
@@ -224,6 +240,7 @@ mod tests {
         for row in ["user_id,password_hash", "password,user_id", "user,hash"] {
             assert!(joined(row).is_err_and(|error| error.contains("line 2: another header")), "{row}");
         }
+
         for (row, count) in
             [("Username,Password", 1), ("user,password", 2), ("email,pass", 2), ("Benutzername,Passwort", 2)]
         {
@@ -236,9 +253,11 @@ mod tests {
     fn values_of_other_columns_do_not_make_a_row_a_header() {
         let with_role = |row: &str| import(&format!("username,password,role,auth\n{row}"));
         assert!(!findings(&with_role("a,password1,user,").unwrap()).contains("resembles"));
+
         for row in ["a,password,user,", "a,password,username,", "a,b,username,password"] {
             assert_eq!(names(&with_role(row).unwrap()), ["a"], "{row}");
         }
+
         for row in ["role,auth,username,password", "group,username,password,"] {
             assert!(with_role(row).is_err_and(|error| error.contains("another header")), "{row}");
         }

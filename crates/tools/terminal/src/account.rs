@@ -34,6 +34,7 @@ impl AccountArguments {
         if let Some(password) = self.cached_password.get() {
             return Ok(password.clone());
         }
+
         let password = match (&self.password, &self.password_file) {
             (None, Some(file)) => Some(
                 // A bootstrap user has the password that the node has read from such a file.
@@ -43,9 +44,11 @@ impl AccountArguments {
             ),
             (given, _) => given.clone(),
         };
+
         if let Some(problem) = password.as_deref().and_then(secret_warning) {
             output::print_stderr(format_args!("warning: the password {problem}"));
         }
+
         Ok(self.cached_password.get_or_init(|| password).clone())
     }
 }

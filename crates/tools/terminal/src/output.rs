@@ -73,6 +73,7 @@ fn escaped(text: &str, unwanted: impl Fn(char) -> bool, escape: impl Fn(char) ->
     if !text.contains(&unwanted) {
         return Cow::Borrowed(text);
     }
+
     let mut shown = String::with_capacity(text.len() + 16);
     for c in text.chars() {
         if unwanted(c) {
@@ -81,6 +82,7 @@ fn escaped(text: &str, unwanted: impl Fn(char) -> bool, escape: impl Fn(char) ->
             shown.push(c);
         }
     }
+
     Cow::Owned(shown)
 }
 
@@ -90,18 +92,22 @@ pub fn table(header: &[&str], rows: &[Vec<String>], widths_at_least: &mut Vec<us
     let rows: Vec<Vec<Cow<'_, str>>> =
         rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     widths_at_least.resize(header.len(), 0);
+
     for (column, title) in header.iter().enumerate() {
         let widest = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
         let width = &mut widths_at_least[column];
         *width = (*width).max(title.chars().count()).max(widest.unwrap_or(0));
     }
+
     let mut text = String::new();
     if with_header {
         push_row(&mut text, header, widths_at_least);
     }
+
     for row in &rows {
         push_row(&mut text, row, widths_at_least);
     }
+
     text
 }
 
@@ -113,6 +119,7 @@ fn push_row(text: &mut String, cells: &[impl AsRef<str>], widths: &[usize]) {
         line.push_str(cell);
         line.extend(std::iter::repeat_n(' ', width.saturating_sub(cell.chars().count()) + 2));
     }
+
     text.push_str(line.trim_end());
     text.push('\n');
 }
@@ -135,6 +142,7 @@ mod tests {
             table(&["id", "state"], &rows, &mut widths, true),
             "id          state\nVIN0000001  online\n😀           x\n"
         );
+
         let later = vec![vec!["a".to_owned(), "b".to_owned()]];
         assert_eq!(table(&["id", "state"], &later, &mut widths, false), "a           b\n");
     }
@@ -149,11 +157,13 @@ mod tests {
             assert_eq!(printable(text), shown);
         }
         assert_eq!(printable_lines("a\x1b\n\tb\n"), "a\\u{1b}\n\tb\n");
+
         let id = "\u{9b}2J\x7f\x1b\u{202e}\n";
         let json = serde_json::json!({ "id": id }).to_string();
         let shown = printable_json(&json);
         assert!(shown.bytes().all(|byte| byte.is_ascii_graphic()), "{shown}");
         assert_eq!(serde_json::from_str::<serde_json::Value>(&shown).unwrap()["id"], id);
+
         let rows = vec![vec!["\x1b]0;owned\x07".to_owned(), "x".to_owned()]];
         let table = table(&["id", "state"], &rows, &mut Vec::new(), true);
         assert_eq!(table.lines().nth(1), Some("\\u{1b}]0;owned\\u{7}  x"));

@@ -84,6 +84,7 @@ pub(crate) fn run(at_least: Duration, only: &[String]) -> ExitCode {
         eprintln!("xtask: unknown campaign part; the valid parts are {}", PARTS.map(|(name, _)| name).join(", "));
         return ExitCode::from(2);
     }
+
     match run_rounds(at_least, &parts) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -98,8 +99,10 @@ fn run_rounds(at_least: Duration, parts: &[&(&'static str, &[&str])]) -> io::Res
     let began = Instant::now();
     let folder = Path::new(OUTPUT_DIR).join(crate::plan::new_seed().to_string());
     std::fs::create_dir_all(&folder)?;
+
     let report = folder.join("report.md");
     println!("xtask: writing the campaign report to {}", report.display());
+
     let mut ended = Vec::new();
     for round in 1.. {
         let seed = crate::plan::new_seed().saturating_mul(SEEDS_PER_SECOND).to_string();
@@ -111,10 +114,12 @@ fn run_rounds(at_least: Duration, parts: &[&(&'static str, &[&str])]) -> io::Res
             ended.push(part);
             std::fs::write(&report, render_report(&ended))?;
         }
+
         if began.elapsed() >= at_least {
             break;
         }
     }
+
     Ok(ended.iter().all(|part| part.passed))
 }
 
@@ -122,6 +127,7 @@ fn run_part(round: u32, name: &'static str, arguments: &[&str], folder: &Path) -
     let log_path = folder.join(format!("{round}-{name}.log"));
     let file = File::create(&log_path)?;
     let began = Instant::now();
+
     // Look up the binary by name: an earlier part may have rebuilt and replaced the running executable.
     let status = Command::new(step::sibling_binary("rollcall-xtask"))
         .args(arguments)
@@ -129,6 +135,7 @@ fn run_part(round: u32, name: &'static str, arguments: &[&str], folder: &Path) -
         .stdout(file.try_clone()?)
         .stderr(file)
         .status()?;
+
     let command = format!("cargo xtask {}", arguments.join(" "));
     Ok(PartResult { round, name, command, passed: status.success(), duration: began.elapsed(), log_path })
 }
@@ -138,6 +145,7 @@ fn render_report(ended: &[PartResult]) -> String {
     let failed: Vec<&PartResult> = ended.iter().filter(|part| !part.passed).collect();
     let mut text = format!("# Campaign\n\n{} parts, {} failed.\n\n", ended.len(), failed.len());
     text.push_str("| round | part | command | outcome | seconds | last words |\n|---|---|---|---|---|---|\n");
+
     for part in ended {
         let outcome = if part.passed { "passed" } else { "**failed**" };
         let last = last_lines(&part.log_path, 1).replace('|', "\\|");
@@ -145,6 +153,7 @@ fn render_report(ended: &[PartResult]) -> String {
         let seconds = part.duration.as_secs();
         let _ = writeln!(text, "| {round} | {name} | `{command}` | {outcome} | {seconds} | {last} |");
     }
+
     for part in failed {
         let last = last_lines(&part.log_path, FAILURE_TAIL_LINES);
         let _ = write!(
@@ -155,6 +164,7 @@ fn render_report(ended: &[PartResult]) -> String {
             part.log_path.display()
         );
     }
+
     text
 }
 
@@ -173,16 +183,19 @@ mod tests {
     fn the_report_lists_each_part_and_the_output_tail_of_failures() {
         let folder = std::env::temp_dir().join(format!("xtask-campaign-{}", std::process::id()));
         std::fs::create_dir(&folder).unwrap();
+
         let part = |name, passed, text: &str| {
             let log_path = folder.join(name);
             std::fs::write(&log_path, text).unwrap();
             let command = format!("cargo xtask {name}");
             PartResult { round: 1, name, command, passed, duration: Duration::from_secs(7), log_path }
         };
+
         let text = render_report(&[
             part("rules", true, "a\nno failure\n\n"),
             part("chaos", false, "first\n\nseed 3 | wrong\n"),
         ]);
+
         std::fs::remove_dir_all(&folder).unwrap();
         assert!(text.contains("2 parts, 1 failed."), "{text}");
         assert!(text.contains("| 1 | rules | `cargo xtask rules` | passed | 7 | no failure |"), "{text}");

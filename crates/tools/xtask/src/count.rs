@@ -23,9 +23,11 @@ pub(crate) fn steps(Arguments { program, baseline, examples, only }: &Arguments)
     options.extend(baseline.iter().flat_map(|path| ["--baseline", path]));
     options.extend(examples.iter().flat_map(|path| ["--examples", path]));
     options.extend(only.iter().flat_map(|text| ["--only", text]));
+
     let steps = vec![Step {
         program: Some(Program::Script("tests/cost/count.py")),
         ..plan::step("count", &options, "fix the error printed above")
     }];
+
     if program.is_some() { steps } else { fleet::on_release_build(steps) }
 }

@@ -35,10 +35,12 @@ impl Descendants {
             let listing = Command::new("ps").args(["-AEww", "-o", "pid=", "-o", "command="]).output();
             return self.marked_in(&String::from_utf8_lossy(&listing.map(|output| output.stdout).unwrap_or_default()));
         };
+
         let is_marked = |id: &u32| {
             let environment = std::fs::read(format!("/proc/{id}/environ")).unwrap_or_default();
             environment.split(|byte| *byte == 0).any(|variable| variable == self.marker.as_bytes())
         };
+
         entries
             .flatten()
             .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())

@@ -29,9 +29,11 @@ pub(crate) fn build_binary(named: &str) -> Result<PathBuf, String> {
         println!("xtask: using the cached binary of {named}: {}", program.display());
         return Ok(program);
     }
+
     println!("xtask: building the binary of {named} ({commit})");
     let sources = folder.join("sources");
     unpack(&commit, &sources)?;
+
     let built = here.join("built");
     let status = Command::new(super::step::cargo_path())
         .current_dir(&sources)
@@ -41,6 +43,7 @@ pub(crate) fn build_binary(named: &str) -> Result<PathBuf, String> {
     if !status.is_ok_and(|status| status.success()) {
         return Err(format!("cannot build the binary of {named} in {}", sources.display()));
     }
+
     std::fs::copy(built.join("debug/rollcall"), &program)
         .map_err(|error| file_error(&program.display().to_string(), &error))?;
     Ok(program)
@@ -75,12 +78,14 @@ fn resolve_commit(revision: &str) -> Result<String, String> {
 /// Extracts the files of a commit into `folder`, which may already exist from an interrupted run.
 fn unpack(commit: &str, folder: &Path) -> Result<(), String> {
     std::fs::create_dir_all(folder).map_err(|error| file_error(&folder.display().to_string(), &error))?;
+
     let failed = |error: std::io::Error| format!("unpacking {commit}: {error}");
     let mut archive =
         Command::new("git").args(["archive", "--format=tar", commit]).stdout(Stdio::piped()).spawn().map_err(failed)?;
     let Some(bytes) = archive.stdout.take() else {
         return Err(format!("unpacking {commit}: cannot read the output of git archive"));
     };
+
     let unpacked = Command::new("tar").arg("-x").arg("-C").arg(folder).stdin(bytes).status().map_err(failed)?;
     let archived = archive.wait().map_err(failed)?;
     if unpacked.success() && archived.success() { Ok(()) } else { Err(format!("unpacking {commit} failed")) }

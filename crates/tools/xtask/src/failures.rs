@@ -23,10 +23,12 @@ impl Failures {
     pub(crate) fn record_line(&mut self, line: &str) {
         self.in_failures ^= line == "failures:";
         self.in_backtrace = line == "stack backtrace:" || (self.in_backtrace && line.starts_with(' '));
+
         let is_hint = line.starts_with("note: ") && line.contains("RUST_BACKTRACE");
         if !self.in_failures || self.in_backtrace || is_hint || line.is_empty() {
             return;
         }
+
         if let Some(name) = line.strip_prefix("---- ").and_then(|rest| rest.strip_suffix(" stdout ----")) {
             self.tests.push((name.to_owned(), VecDeque::new()));
         } else if let Some((_, lines)) = self.tests.last_mut() {
@@ -63,10 +65,12 @@ mod tests {
              note: run with `RUST_BACKTRACE=full`\n\n---- b stdout ----\nother\n\nfailures:\n    a\n    b\n",
             "step\n".repeat(100)
         );
+
         let mut failures = Failures::default();
         let mut summary = Vec::new();
         output.lines().for_each(|line| failures.record_line(line));
         failures.write_summary(&mut summary).unwrap();
+
         let steps = "    step\n".repeat(LINES_MAX - 1);
         let expected = format!("xtask: a failed with:\n{steps}    cause\nxtask: b failed with:\n    other\n");
         assert_eq!(String::from_utf8(summary).unwrap(), expected);

@@ -187,6 +187,7 @@ pub(crate) fn steps(scenario: Scenario) -> Vec<Step> {
         Scenario::Apply { users } => ("manifests::round_trip", vec![("ROLLCALL_APPLY_USERS", users)]),
         Scenario::Logins { seconds } => ("fleet::login_overload", vec![("ROLLCALL_FLEET_OVERLOAD_S", seconds)]),
     };
+
     let mut steps = plan::cluster(Some(filter));
     if let Some(run) = steps.last_mut() {
         run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
@@ -195,6 +196,7 @@ pub(crate) fn steps(scenario: Scenario) -> Vec<Step> {
         // A scenario that was requested by name must not pass by being skipped.
         run.environment.push(("ROLLCALL_SCENARIOS_ALL", "1".to_owned()));
     }
+
     on_release_build(steps)
 }
 

@@ -356,14 +356,17 @@ fn main() -> ExitCode {
             arguments.extend(cells.map(|cells| format!("--cells={cells}")));
             arguments.extend(seed.map(|seed| format!("--seed={seed}")));
             arguments.extend(seconds.map(|seconds| format!("--seconds={seconds}")));
+
             let steps = plan::chaos(&arguments, mutants);
             (if nodes > 3 { fleet::on_release_build(steps) } else { steps }, false)
         }
     };
+
     if steps.is_empty() {
         eprintln!("xtask: no step matches the --only prefix");
         return ExitCode::from(2);
     }
+
     let before = must_not_write.then(tree::fingerprint);
     let done = step::run_all(&steps);
     if let (true, Some(before)) = (done, before)
@@ -372,6 +375,7 @@ fn main() -> ExitCode {
         eprintln!("xtask: the run modified project files; check `git status`, then commit or revert the changes");
         return ExitCode::FAILURE;
     }
+
     if done { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -410,8 +414,10 @@ fn run_test_binary(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> 
     {
         return ExitCode::SUCCESS;
     }
+
     let mut command = std::process::Command::new(program);
     command.args(arguments);
+
     let mut out = std::io::stdout();
     let mut complaints = std::io::stderr();
     match watchdog::run(command, std::time::Duration::from_secs(seconds), timings, &mut out, &mut complaints) {

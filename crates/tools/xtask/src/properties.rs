@@ -29,9 +29,11 @@ fn filters_for_file(module: &str, text: &str) -> Vec<String> {
     if !text.contains("use proptest::") {
         return Vec::new();
     }
+
     if !["main", "lib", "mod"].contains(&module) {
         return vec![format!("{module}::")];
     }
+
     let name = |after: &str| Some(after.split_once("fn ")?.1.split_once('(')?.0.to_owned());
     text.split("#[test]\n").skip(1).filter_map(name).collect()
 }

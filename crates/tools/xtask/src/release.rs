@@ -20,6 +20,7 @@ pub(crate) fn steps(arguments: &Arguments) -> Vec<Step> {
             options.extend([name, value.as_str()]);
         }
     }
+
     vec![Step {
         program: Some(Program::Script("crates/tools/xtask/packaging/release")),
         ..plan::step("release", &options, "fix the error printed above")

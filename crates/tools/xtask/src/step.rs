@@ -91,6 +91,7 @@ pub(crate) fn run_all(steps: &[Step]) -> bool {
             if number > 0 && number + 1 == steps.len() {
                 print_times(&times);
             }
+
             let program = step.program.map_or("cargo", Program::name);
             println!(
                 "xtask: {} ({} of {}): {program} {}",
@@ -99,12 +100,14 @@ pub(crate) fn run_all(steps: &[Step]) -> bool {
                 steps.len(),
                 step.arguments.join(" ")
             );
+
             if step.background {
                 beside.push((step, scope.spawn(|| run(step))));
             } else if !report_outcome(step, run(step), &mut times) {
                 return false;
             }
         }
+
         beside.into_iter().all(|(step, running)| {
             report_outcome(step, running.join().unwrap_or(StepOutcome::Failed(None)), &mut times)
         })
@@ -131,6 +134,7 @@ fn report_outcome(step: &Step, ending: StepOutcome, times: &mut Vec<(&str, Strin
             eprintln!("{}xtask: {} FAILED; next step: {}", said.unwrap_or_default(), step.name, step.failure_hint);
         }
     }
+
     !has_failed
 }
 
@@ -146,6 +150,7 @@ fn base_command(step: &Step) -> Command {
     if step.background {
         command.args(["-n", "19"]).arg(&program);
     }
+
     // Remove the variables that cargo set for xtask itself. Build scripts that depend on them would rerun, and trigger
     // recompilation, on every switch between xtask and plain cargo.
     let of_this = |name: &OsString| {
@@ -154,9 +159,11 @@ fn base_command(step: &Step) -> Command {
     std::env::vars_os().map(|(name, _)| name).filter(of_this).for_each(|name| {
         command.env_remove(name);
     });
+
     if step.program.is_none() && step.lints {
         command.envs(COMPILER_ENVIRONMENT);
     }
+
     command
 }
 
@@ -166,14 +173,17 @@ fn run(step: &Step) -> StepOutcome {
     {
         return StepOutcome::MissingTool(tool);
     }
+
     let began = Instant::now();
     if !step.test_filters.is_empty()
         && let Err(error) = test_filters::check(base_command(step), &step.arguments, &step.test_filters)
     {
         return StepOutcome::Failed(Some(format!("xtask: {error}\n")));
     }
+
     let mut command = base_command(step);
     let mut failures_file = None;
+
     if let StepTimeout::BetweenTests(silent_at_most) = step.timeout {
         let file = failures_file.insert(sibling_binary(&format!("xtask-failures-{}", std::process::id())));
         // An interrupted run with the same process id may have left it.
@@ -181,18 +191,23 @@ fn run(step: &Step) -> StepOutcome {
         command.env(failures::FILE_VARIABLE, file);
         command.arg("--config").arg(runner_config(silent_at_most, step.timings));
     }
+
     command.args(&step.arguments).envs(step.environment.iter().map(|(name, value)| (name, value)));
+
     // The output of a background step is captured; its standard error is printed only if it fails.
     if step.background {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     }
+
     let descendants = Descendants::track(&mut command);
     let child = match command.spawn() {
         Ok(child) => child,
         Err(error) => return StepOutcome::Failed(Some(format!("xtask: cannot start the command: {error}\n"))),
     };
+
     let (sender, ended) = channel();
     std::thread::spawn(move || sender.send(child.wait_with_output()));
+
     let output = match step.timeout {
         StepTimeout::Total(limit) => match ended.recv_timeout(limit) {
             Err(RecvTimeoutError::Timeout) => {
@@ -206,11 +221,13 @@ fn run(step: &Step) -> StepOutcome {
         },
         StepTimeout::None | StepTimeout::BetweenTests(_) => ended.recv().ok(),
     };
+
     let mut summary = String::new();
     if let Some(file) = failures_file {
         summary = std::fs::read_to_string(&file).unwrap_or_default();
         drop(std::fs::remove_file(file));
     }
+
     match output {
         Some(Ok(output)) if output.status.success() => StepOutcome::Passed(began.elapsed()),
         Some(Ok(output)) => StepOutcome::Failed(Some(String::from_utf8_lossy(&output.stderr).into_owned() + &summary)),
@@ -229,6 +246,7 @@ fn runner_config(silent_at_most: Duration, timings: bool) -> OsString {
         // The default limit of 256 open files is too low for parallel tests.
         setting.push("sh', '-c', 'ulimit -S -n 10240; exec \"$0\" \"$@\"', '");
     }
+
     setting.push(sibling_binary("rollcall-xtask"));
     let timings = if timings { "'--timings', " } else { "" };
     setting.push(format!("', 'watched', '{}', {timings}'--']", silent_at_most.as_secs()));
@@ -280,13 +298,16 @@ mod tests {
         if !rollcall_test_platforms::linux_provides("/proc") {
             return;
         }
+
         let file = std::env::temp_dir().join(format!("xtask-step-{}", std::process::id()));
         let mut hangs = step("setsid sleep 600 & echo $! >\"$0\"; wait", &file.display().to_string());
         hangs.timeout = StepTimeout::Total(Duration::from_secs(1));
         let StepOutcome::Failed(Some(said)) = run(&hangs) else { panic!("it did not fail") };
         assert_eq!(said, "xtask: drill TIMED OUT: terminated after 1s\n");
+
         let child = std::fs::read_to_string(&file).unwrap();
         std::fs::remove_file(&file).unwrap();
+
         // Of one that nobody has waited for yet there is a number, but no environment.
         let environment = std::fs::read(format!("/proc/{}/environ", child.trim())).unwrap_or_default();
         assert!(environment.is_empty(), "{child} lives");

@@ -9,6 +9,7 @@ pub(crate) fn check(mut cargo: Command, arguments: &[String], filters: &[String]
     if !output.status.success() {
         return Err(format!("cannot list the tests: {}", output.status));
     }
+
     match unmatched(&String::from_utf8_lossy(&output.stdout), filters).as_slice() {
         [] => Ok(()),
         missing => Err(format!("no test matches `{}`", missing.join("`, `"))),

@@ -46,6 +46,7 @@ impl fmt::Display for Timings {
         if let Some(busy) = children_cpu_seconds() {
             write!(f, ", {busy:.1} s of CPU time")?;
         }
+
         let mut slowest: Vec<_> = self.tests.iter().collect();
         slowest.sort_by_key(|(_, time)| std::cmp::Reverse(*time));
         slowest
@@ -81,6 +82,7 @@ mod tests {
         ] {
             timings.record_line(line);
         }
+
         let told = timings.to_string();
         assert!(told.ends_with("\n     61.2 s  c\n      1.5 s  a::b"), "{told}");
     }
@@ -90,6 +92,7 @@ mod tests {
         if !rollcall_test_platforms::linux_provides("/proc") {
             return;
         }
+
         let before = children_cpu_seconds().unwrap();
         let works = "i=0; while [ $i -lt 100000 ]; do i=$((i + 1)); done";
         while children_cpu_seconds().unwrap() < before + 0.05 {

@@ -47,14 +47,17 @@ pub(crate) fn run(
     if name.starts_with(SCENARIO_THREADS.0) && std::env::var_os(THREADS_VARIABLE).is_none() {
         program.env(THREADS_VARIABLE, SCENARIO_THREADS.1);
     }
+
     if name.starts_with(SCENARIO_THREADS.0)
         && let Ok(filters) = std::env::var(crate::plan::SCENARIO_FILTERS_VARIABLE)
     {
         program.args(filters.split_whitespace());
     }
+
     if timings {
         timings::enable_report_time(&mut program);
     }
+
     let descendants = Descendants::track(&mut program);
     let mut child = program.stdout(Stdio::piped()).spawn()?;
     let (sender, news) = channel();
@@ -62,6 +65,7 @@ pub(crate) fn run(
         let sender = sender.clone();
         thread::spawn(move || forward_output(said, &sender));
     }
+
     thread::spawn(move || sender.send(ChildEvent::Exited(child.wait().ok().and_then(|status| status.code()))));
 
     let mut tests = TestTracker { timings: timings.then(Timings::start), ..TestTracker::default() };
@@ -80,6 +84,7 @@ pub(crate) fn run(
                     complaints,
                     "\nxtask: terminating the test binary: no test has finished for {silent_at_most:?}"
                 )?;
+
                 writeln!(complaints, "xtask: HUNG TESTS: {unfinished}")?;
                 write_log_tails(&descendants, complaints)?;
                 descendants.terminate(&news);
@@ -132,6 +137,7 @@ impl TestTracker {
         let line = String::from_utf8_lossy(&line);
         self.failures.record_line(&line);
         self.timings.iter_mut().for_each(|timings| timings.record_line(&line));
+
         let Some(rest) = line.strip_prefix("test ") else { return };
         if let Some((name, _)) = rest.split_once(" has been running for over ") {
             self.slow.insert(name.to_owned());
@@ -161,6 +167,7 @@ fn write_log_tails(of: &Descendants, to: &mut dyn Write) -> std::io::Result<()> 
         let mut logs: Vec<PathBuf> = std::fs::read_dir(folder)?.flatten().map(|entry| entry.path()).collect();
         logs.retain(is_log);
         logs.sort();
+
         for log in logs {
             let text = String::from_utf8_lossy(&std::fs::read(&log)?).into_owned();
             let lines: Vec<&str> = text.lines().collect();
@@ -168,6 +175,7 @@ fn write_log_tails(of: &Descendants, to: &mut dyn Write) -> std::io::Result<()> 
             writeln!(to, "----- last lines of {} -----\n{end}", log.display())?;
         }
     }
+
     Ok(())
 }
 
@@ -184,20 +192,25 @@ mod tests {
         if !rollcall_test_platforms::linux_provides("/proc") {
             return;
         }
+
         if let Some(folder) = std::env::var_os(HANGS) {
             let log = File::create(Path::new(&folder).join("n1.log")).unwrap();
             let node = ["-c", "echo a node speaks; exec sleep 600"];
             Command::new("sh").args(node).stdout(log).status().unwrap();
         }
+
         let folder = std::env::temp_dir().join(format!("xtask-hangs-{}", std::process::id()));
         std::fs::create_dir(&folder).unwrap();
+
         let this = "watchdog::tests::a_hung_test_is_killed_and_reported_with_its_node_logs";
         let mut out = Vec::new();
         let mut complaints = Vec::new();
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["--exact", this, "--test-threads=1"]).env(HANGS, &folder);
+
         let code = run(command, Duration::from_secs(1), false, &mut out, &mut complaints).unwrap();
         std::fs::remove_dir_all(&folder).unwrap();
+
         let out = String::from_utf8(out).unwrap();
         let complaints = String::from_utf8(complaints).unwrap();
         assert!(out.contains("running 1 test"), "{out}");

@@ -39,6 +39,7 @@ pub fn of(operations: &[Operation]) -> BTreeMap<String, Vec<Connection>> {
     let mut by_number: BTreeMap<(&str, u64), Connection> = BTreeMap::new();
     let mut lines: Vec<&Operation> = operations.iter().collect();
     lines.sort_by_key(|line| line.start_ns);
+
     for line in lines.iter().filter(|line| line.op == Op::Connect) {
         let Some(number) = line.connection else { continue };
         let acknowledged = if line.outcome == Outcome::Ok { line.end_ns } else { None };
@@ -53,25 +54,32 @@ pub fn of(operations: &[Operation]) -> BTreeMap<String, Vec<Connection>> {
         };
         by_number.insert((&line.key, number), connection);
     }
+
     for line in lines {
         if !matches!(line.op, Op::Disconnect | Op::Drop | Op::HoldEnd) {
             continue;
         }
+
         let Some(connection) = line.connection.and_then(|number| by_number.get_mut(&(line.key.as_str(), number)))
         else {
             continue;
         };
+
         let alive = connection.alive_until.map_or(line.start_ns, |before| before.min(line.start_ns));
         connection.alive_until = Some(alive);
+
         let over = line.end_ns.unwrap_or(line.start_ns);
         connection.over = Some(connection.over.map_or(over, |before| before.min(over)));
     }
+
     let mut by_key: BTreeMap<String, Vec<Connection>> = BTreeMap::new();
     for connection in by_number.into_values() {
         by_key.entry(connection.key.clone()).or_default().push(connection);
     }
+
     for connections in by_key.values_mut() {
         connections.sort_by_key(|connection| connection.start);
     }
+
     by_key
 }

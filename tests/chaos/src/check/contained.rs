@@ -39,6 +39,7 @@ fn unserved(operations: &[Operation], fault: &Fault, bounds: Bounds) -> Vec<Anom
         let mut times: Vec<Nanos> =
             served.chain([from, fault.to_ns]).filter(|at| (from..=fault.to_ns).contains(at)).collect();
         times.sort_unstable();
+
         if let Some(gap) = times.windows(2).find(|pair| pair[1] - pair[0] > bounds.served_ns) {
             let failure = probes().filter(|line| line.start_ns >= gap[0]).find_map(|line| line.reason.as_deref());
             let failure = failure.unwrap_or("no probe failed");
@@ -46,6 +47,7 @@ fn unserved(operations: &[Operation], fault: &Fault, bounds: Bounds) -> Vec<Anom
             found.push(anomaly(Invariant::MajorityServes, "unserved_during_fault", node, what));
         }
     }
+
     found
 }
 
@@ -59,6 +61,7 @@ pub(super) fn withheld(operations: &[Operation], fault: &Fault, bounds: Bounds) 
         for (message, line) in lines(Op::Receive).filter(|line| line.key == subscribe.key).filter_map(named) {
             arrived.entry(message).and_modify(|first| *first = line.start_ns.min(*first)).or_insert(line.start_ns);
         }
+
         let owed = lines(Op::Publish).filter(|line| Some(line.start_ns) > subscribe.end_ns).filter_map(named);
         let mut due = owed.filter_map(|(message, line)| {
             Some((message, line.end_ns?.max(failed_over(fault, bounds)).saturating_add(bounds.served_ns)))
@@ -69,5 +72,6 @@ pub(super) fn withheld(operations: &[Operation], fault: &Fault, bounds: Bounds) 
             found.push(anomaly(Invariant::MajorityServes, "withheld_during_fault", &subscribe.key, what));
         }
     }
+
     found
 }

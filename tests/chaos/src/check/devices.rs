@@ -18,6 +18,7 @@ pub fn check(operations: &[Operation], connections: &Connections, faults: &[Faul
             by_device.entry(device).or_default().push(line.clone());
         }
     }
+
     let mut found = Vec::new();
     for lines in by_device.values() {
         found.extend(messages::check(lines, connections, faults, bounds));
@@ -27,6 +28,7 @@ pub fn check(operations: &[Operation], connections: &Connections, faults: &[Faul
             found.extend(contained::withheld(lines, fault, bounds));
         }
     }
+
     found
 }
 
@@ -49,5 +51,6 @@ fn skipped(lines: &[Operation], connections: &Connections) -> Vec<Anomaly> {
             }
         }
     }
+
     found
 }

@@ -20,6 +20,7 @@ pub fn false_offline(operations: &[Operation], connections: &Connections) -> Vec
                 && connection.alive_until.is_none_or(|until| until > answer.end)
                 && !of_key.iter().any(|other| may_displace(other, connection, answer.end))
         });
+
         if let Some(held) = held {
             let what = format!(
                 "{} answered false at {} ns to a question of {} ns; connection {} at {} was alive until {:?} ns",
@@ -28,6 +29,7 @@ pub fn false_offline(operations: &[Operation], connections: &Connections) -> Vec
             found.push(anomaly(Invariant::NoFalseOffline, "false_while_held", &answer.line.key, what));
         }
     }
+
     found
 }
 
@@ -53,17 +55,20 @@ pub fn lasting_online(
             found.push(anomaly(Invariant::ReadsAreLinearizable, "online_before_connect", &answer.line.key, what));
             continue;
         }
+
         let last = begun().map(|connection| {
             // The death of its node counts at once, however long the fault lasts.
             let died = faults.iter().find(|fault| connection.died_in(fault)).map(|fault| fault.from_ns);
             let over = died.or(connection.over.map(|over| healed_after(over, faults)));
             over.map_or(Nanos::MAX, |over| over.saturating_add(bounds.ghost_ns))
         });
+
         if let Some(last) = last.max().filter(|last| *last < answer.start) {
             let what = format!("{node} answered true to a question of {} ns; {last} ns was the latest", answer.start);
             found.push(anomaly(Invariant::NoLastingFalseOnline, "ghost", &answer.line.key, what));
         }
     }
+
     found
 }
 
@@ -87,6 +92,7 @@ pub fn two_alive(connections: &Connections, faults: &[Fault], bounds: Bounds) ->
             }
         }
     }
+
     found
 }
 

@@ -36,6 +36,7 @@ pub struct Disk {
 #[must_use]
 pub fn check(operations: &[Operation], disks: &BTreeMap<String, Disk>) -> Vec<Anomaly> {
     let mut found = alike(disks);
+
     // The longest log of each partition; that the others are its beginnings was seen above.
     let mut of_client: HashMap<&str, Vec<&Logged>> = HashMap::new();
     let mut last: BTreeMap<u32, u64> = BTreeMap::new();
@@ -48,6 +49,7 @@ pub fn check(operations: &[Operation], disks: &BTreeMap<String, Disk>) -> Vec<An
             }
         }
     }
+
     found.extend(answered(operations, &of_client, &last));
     found.extend(acknowledged(operations, &of_client));
     found
@@ -63,6 +65,7 @@ fn of_presence(disk: &Disk, partition: u32) -> impl Iterator<Item = &Logged> {
 /// Up to the end of the shorter one, the logs of two nodes are the same.
 fn alike(disks: &BTreeMap<String, Disk>) -> Vec<Anomaly> {
     let mut found = Vec::new();
+
     // Every pair, because the replicas of a partition need not be on adjacent nodes.
     let pairs = disks.iter().zip(1..).flat_map(|(one, next)| disks.iter().skip(next).map(move |other| (one, other)));
     for ((name, disk), (other_name, other)) in pairs {
@@ -75,6 +78,7 @@ fn alike(disks: &BTreeMap<String, Disk>) -> Vec<Anomaly> {
                 if pair == (None, None) {
                     break;
                 }
+
                 if pair.0 != pair.1 {
                     let what = format!("{name} has {:?}, {other_name} has {:?}", pair.0, pair.1);
                     found.push(anomaly(Invariant::OneOwnerPerClient, "logs_differ", &partition.to_string(), what));
@@ -83,6 +87,7 @@ fn alike(disks: &BTreeMap<String, Disk>) -> Vec<Anomaly> {
             }
         }
     }
+
     found
 }
 
@@ -102,6 +107,7 @@ fn answered(
             found.push(anomaly(Invariant::AcknowledgedClaimIsNotLost, "beyond_the_log", key, what));
             continue;
         }
+
         let transitions = of_client.get(key).map_or(&[][..], Vec::as_slice);
         let before = transitions.partition_point(|logged| logged.index <= index);
         let state = before.checked_sub(1).map(|at| transitions[at]);
@@ -112,6 +118,7 @@ fn answered(
             found.push(anomaly(Invariant::ReadsAreLinearizable, "log_says_otherwise", key, what));
         }
     }
+
     found
 }
 
@@ -121,6 +128,7 @@ fn acknowledged(operations: &[Operation], of_client: &HashMap<&str, Vec<&Logged>
     for line in operations.iter().filter(|line| line.op == Op::Connect && line.outcome == Outcome::Ok) {
         *connacks.entry(&line.key).or_default() += 1;
     }
+
     let mut found = Vec::new();
     for (key, connacks) in connacks {
         let claims = of_client.get(key).map_or(0, |all| all.iter().filter(|l| l.transition == "connected").count());
@@ -129,5 +137,6 @@ fn acknowledged(operations: &[Operation], of_client: &HashMap<&str, Vec<&Logged>
             found.push(anomaly(Invariant::AcknowledgedClaimIsNotLost, "claims_in_the_log", key, what));
         }
     }
+
     found
 }

@@ -39,6 +39,7 @@ pub fn check(
         found.extend(overtaken(&session.connection.key, &session.received));
         found.extend(invented(&session.connection.key, &session.received, &published));
     }
+
     found
 }
 
@@ -67,16 +68,19 @@ pub(super) fn sessions<'a>(
             sessions.insert((&line.key, line.connection), session);
         }
     }
+
     for (message, line) in messages(operations, Op::Receive) {
         let qos = line.message.as_ref().map_or(0, |message| message.qos);
         if let (Some(session), Some(at)) = (sessions.get_mut(&(line.key.as_str(), line.connection)), line.end_ns) {
             session.received.push((message, qos, at));
         }
     }
+
     for session in sessions.values_mut() {
         // Those of one worker are written down in the order in which they came; a stable sort keeps it.
         session.received.sort_by_key(|(.., at)| *at);
     }
+
     sessions.into_values().collect()
 }
 
@@ -109,6 +113,7 @@ fn lost(
             found.push(anomaly(Invariant::AcknowledgedPublishIsNotLost, "message_lost", &session.connection.key, what));
         }
     }
+
     found
 }
 
@@ -126,6 +131,7 @@ pub(super) fn doubled(key: &str, received: &[Arrival<'_>]) -> Vec<Anomaly> {
             found.push(anomaly(Invariant::ExactlyOnceIsNotTwice, "message_doubled", key, what));
         }
     }
+
     found
 }
 
@@ -141,6 +147,7 @@ pub(super) fn overtaken(key: &str, received: &[Arrival<'_>]) -> Vec<Anomaly> {
             found.push(anomaly(Invariant::PublishersOrderIsKept, "message_overtaken", key, what));
         }
     }
+
     found
 }
 
@@ -157,5 +164,6 @@ pub(super) fn invented(
             found.push(anomaly(Invariant::ExactlyOnceIsNotTwice, "message_invented", key, what));
         }
     }
+
     found
 }

@@ -86,6 +86,7 @@ pub fn all(operations: &[Operation], faults: &[Fault], bounds: Bounds) -> Vec<An
     found.extend(held::two_alive(&connections, faults, bounds));
     found.extend(settled::check(operations, &connections, faults));
     found.extend(devices::check(operations, &connections, faults, bounds));
+
     let for_all: Vec<Operation> = operations.iter().filter(|line| line.device.is_none()).cloned().collect();
     found.extend(messages::check(&for_all, &connections, faults, bounds));
     found.extend(persistent::check(&for_all, faults));

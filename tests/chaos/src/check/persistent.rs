@@ -11,20 +11,24 @@ use std::collections::{BTreeMap, BTreeSet};
 pub fn check(operations: &[Operation], faults: &[Fault]) -> Vec<Anomaly> {
     let mut sorted: Vec<&Operation> = operations.iter().filter(|line| line.persistent).collect();
     sorted.sort_by_key(|line| line.start_ns);
+
     let lines = |op: Op| sorted.iter().copied().filter(move |line| line.op == op);
     let published: BTreeMap<Message<'_>, &Operation> = lines(Op::Publish).filter_map(named).collect();
     let mut found = sessions_lost(lines(Op::Connect));
     let mut missing = unanswered(&published);
+
     let mut owed = 0;
     for subscribe in lines(Op::Subscribe).filter(|line| line.outcome == Outcome::Ok) {
         let key = &subscribe.key;
         let mut received: Vec<_> = lines(Op::Receive).filter(|line| line.key == *key).filter_map(arrival).collect();
         found.extend(doubled(key, &received));
         found.extend(invented(key, &received, &published));
+
         // One from before the SUBACK may match only when it is sent again.
         let is_covered = |line: &Operation| Some(line.start_ns) > subscribe.end_ns;
         received.retain(|(message, ..)| published.get(message).is_some_and(|line| is_covered(line)));
         found.extend(overtaken(key, &received));
+
         let came: BTreeSet<Message<'_>> = received.iter().map(|(message, ..)| *message).collect();
         for (message, line) in published.iter().filter(|(_, line)| line.outcome == Outcome::Ok && is_covered(line)) {
             owed += 1;
@@ -36,13 +40,16 @@ pub fn check(operations: &[Operation], faults: &[Fault]) -> Vec<Anomaly> {
             }
         }
     }
+
     if owed == 0 && !sorted.is_empty() {
         let what = "no message was acknowledged for any persistent session".to_owned();
         missing.push(anomaly(Invariant::MajorityServes, "nothing_kept", "", what));
     }
+
     if quiet_from(faults).is_some() {
         found.extend(missing);
     }
+
     found
 }
 
@@ -60,6 +67,7 @@ fn sessions_lost<'a>(connects: impl Iterator<Item = &'a Operation>) -> Vec<Anoma
             found.push(anomaly(Invariant::AcknowledgedClaimIsNotLost, "session_lost", &line.key, what));
         }
     }
+
     found
 }
 

@@ -17,6 +17,7 @@ pub fn check(operations: &[Operation]) -> Vec<Anomaly> {
         }
         by_key.entry(&answer.line.key).or_default().push(answer);
     }
+
     for (partition, answers) in &by_partition {
         let index = |answer: &Answer<'_>| answer.line.index;
         for (earlier, later) in steps_back(answers, index) {
@@ -24,15 +25,18 @@ pub fn check(operations: &[Operation]) -> Vec<Anomaly> {
             found.push(anomaly(Invariant::ReadsAreLinearizable, "index_goes_back", &later.1.line.key, what));
         }
     }
+
     for (key, answers) in &by_key {
         for (earlier, later) in steps_back(answers, |answer| answer.line.epoch) {
             let what = format!("{later} after {earlier}");
             found.push(anomaly(Invariant::EpochsOnlyGrow, "epoch_goes_back", key, what));
         }
+
         found.extend(lost_epoch(key, answers));
         found.extend(revived(key, answers));
         found.extend(order_of_log(key, answers));
     }
+
     found.extend(reused_epochs(&by_key));
     found
 }
@@ -57,6 +61,7 @@ fn steps_back<'a>(answers: &[Answer<'a>], value: impl Fn(&Answer<'a>) -> Option<
     let mut by_end = by_start.clone();
     by_start.sort_by_key(|answer| answer.start);
     by_end.sort_by_key(|answer| answer.end);
+
     let mut ended = by_end.into_iter().peekable();
     let mut highest: Option<At<'a>> = None;
     let mut found = Vec::new();
@@ -68,12 +73,14 @@ fn steps_back<'a>(answers: &[Answer<'a>], value: impl Fn(&Answer<'a>) -> Option<
                 highest = Some(At(seen, earlier));
             }
         }
+
         if let (Some(highest), Some(seen)) = (highest, value(&answer))
             && seen < highest.0
         {
             found.push((highest, At(seen, answer)));
         }
     }
+
     found
 }
 
@@ -95,6 +102,7 @@ fn revived(key: &str, answers: &[Answer<'_>]) -> Option<Anomaly> {
             *first = *answer;
         }
     }
+
     let again = answers.iter().filter(|answer| answer.online);
     again.filter_map(|answer| Some((answer, over.get(&answer.line.epoch?)?))).find(|(on, off)| off.end < on.start).map(
         |(on, off)| {
@@ -110,6 +118,7 @@ fn order_of_log(key: &str, answers: &[Answer<'_>]) -> Option<Anomaly> {
     let mut sorted: Vec<(u32, u64, Answer<'_>)> =
         answers.iter().filter_map(|a| Some((a.line.partition?, a.line.index?, *a))).collect();
     sorted.sort_by_key(|(partition, index, answer)| (*partition, *index, answer.line.epoch, !answer.online));
+
     for pair in sorted.windows(2) {
         let (partition, at, first) = &pair[0];
         let (other, after, second) = &pair[1];
@@ -117,21 +126,25 @@ fn order_of_log(key: &str, answers: &[Answer<'_>]) -> Option<Anomaly> {
             let what = format!("answered from two partitions, {partition} and {other}");
             return Some(anomaly(Invariant::OneOwnerPerClient, "two_partitions", key, what));
         }
+
         let state = |answer: &Answer<'_>| (answer.line.epoch, answer.online);
         if at == after && state(first) != state(second) {
             let what = format!("two states at index {at}: {}; {}", asked(*first), asked(*second));
             return Some(anomaly(Invariant::OneOwnerPerClient, "two_states_at_one_index", key, what));
         }
+
         if first.line.epoch > second.line.epoch {
             let what = format!("epoch {:?} at index {at}, {:?} at {after}", first.line.epoch, second.line.epoch);
             return Some(anomaly(Invariant::EpochsOnlyGrow, "epoch_against_log", key, what));
         }
+
         let revived = !first.online && second.online && first.line.epoch == second.line.epoch;
         if revived {
             let what = format!("online without a new claim between index {at} and {after}");
             return Some(anomaly(Invariant::ReadsAreLinearizable, "revived_in_log", key, what));
         }
     }
+
     None
 }
 
@@ -150,5 +163,6 @@ fn reused_epochs(by_key: &BTreeMap<&str, Vec<Answer<'_>>>) -> Vec<Anomaly> {
             }
         }
     }
+
     found
 }

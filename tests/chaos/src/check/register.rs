@@ -81,6 +81,7 @@ impl Model for Register {
                 }
             }
         }
+
         (true, next)
     }
 }
@@ -107,12 +108,14 @@ pub fn check(operations: &[Operation], limit_per_key: Duration) -> Verdict {
         workers.entry(key).or_default().insert(answer.line.worker);
         by_key.entry(key).or_default().push(operation(answer.start, Some(answer.end), Step::Answer(answer.online)));
     }
+
     for (key, of_key) in &connections {
         // Without an answer, any order is right.
         if let Some(operations) = by_key.get_mut(key.as_str()) {
             operations.extend(of_key.iter().flat_map(|connection| steps(connection, of_key)));
         }
     }
+
     let mut verdict = Verdict::default();
     for (key, operations) in by_key {
         verdict.operations += operations.len();
@@ -121,6 +124,7 @@ pub fn check(operations: &[Operation], limit_per_key: Duration) -> Verdict {
             verdict.unknown.push(key.to_owned());
             continue;
         }
+
         match porcupine_rs::check_operations_timeout(&operations, limit_per_key) {
             CheckResult::Ok => {}
             CheckResult::Unknown => verdict.unknown.push(key.to_owned()),
@@ -130,6 +134,7 @@ pub fn check(operations: &[Operation], limit_per_key: Duration) -> Verdict {
             }
         }
     }
+
     verdict
 }
 
@@ -140,9 +145,11 @@ fn steps(connection: &Connection, of_key: &[Connection]) -> Vec<porcupine_rs::Op
         (Some(_), None) => false,
         (None, _) => true,
     };
+
     let claim = operation(connection.start, connection.acknowledged, Step::Claim { connection: number, early });
     let Some(alive_until) = connection.alive_until.or(early.then_some(connection.start)) else { return vec![claim] };
     let from = if connection.acknowledged.is_none() { connection.start } else { alive_until };
+
     // Once a later connection was acknowledged, the end of this one changes nothing any more.
     let displaced = connection.acknowledged.and_then(|acknowledged| {
         of_key.iter().filter(|other| other.start > acknowledged).filter_map(|other| other.acknowledged).min()
@@ -150,6 +157,7 @@ fn steps(connection: &Connection, of_key: &[Connection]) -> Vec<porcupine_rs::Op
     if !early && displaced.is_some_and(|displaced| displaced < from) {
         return vec![claim];
     }
+
     vec![claim, operation(from, displaced.filter(|_| !early), Step::End { connection: number, early })]
 }
 

@@ -21,35 +21,42 @@ pub fn check(
             "the cell did not come to rest".to_owned(),
         )];
     };
+
     let mut found = Vec::new();
     let mut states: BTreeMap<&str, BTreeSet<(bool, Option<u64>)>> = BTreeMap::new();
+
     // The clients disconnect when the rest ends, which a query still in flight may see.
     let rest_end = faults.iter().find(|fault| fault.fault == QUIET).map_or(quiet, |rest| rest.to_ns);
     for answer in answers(operations).filter(|answer| answer.start >= quiet && answer.end <= rest_end) {
         states.entry(&answer.line.key).or_default().insert((answer.online, answer.line.epoch));
     }
+
     for (key, states) in &states {
         if states.len() > 1 {
             let what = format!("at rest the answers are {states:?}");
             found.push(anomaly(Invariant::MajorityServes, "nodes_disagree", key, what));
         }
+
         let of_key = connections.get(*key).map_or(&[][..], Vec::as_slice);
         let held = of_key.iter().any(|connection| {
             connection.acknowledged.is_some_and(|at| at < quiet)
                 && connection.alive_until.is_none_or(|until| until > quiet)
         });
+
         let online = states.iter().any(|(online, _)| *online);
         let offline = states.iter().any(|(online, _)| !*online);
         if held && offline {
             let what = "a connection is held, and the answer is false".to_owned();
             found.push(anomaly(Invariant::AcknowledgedClaimIsNotLost, "claim_lost", key, what));
         }
+
         let open = of_key.iter().any(|connection| connection.over.is_none_or(|over| over > quiet));
         if !open && online {
             let what = "no connection is open, and the answer is true".to_owned();
             found.push(anomaly(Invariant::NoLastingFalseOnline, "ghost_at_rest", key, what));
         }
     }
+
     found.extend(unanswered(operations, quiet));
     found
 }
@@ -66,6 +73,7 @@ fn unanswered(operations: &[Operation], quiet: u64) -> Vec<Anomaly> {
             open.insert(question);
         }
     }
+
     let sentence = |(key, node): (&str, &str)| {
         anomaly(Invariant::MajorityServes, "no_answer", key, format!("{node} gives no answer at rest"))
     };

@@ -25,11 +25,13 @@ pub fn check(
         let members = sessions(operations, connections, Some(group));
         found.extend(lost(group, &members, &published, faults, bounds));
         found.extend(shared_twice(group, &members));
+
         for member in &members {
             found.extend(doubled(&member.connection.key, &member.received));
             found.extend(invented(&member.connection.key, &member.received, &published));
         }
     }
+
     found
 }
 
@@ -51,11 +53,13 @@ fn lost(
         if came.contains(message) {
             continue;
         }
+
         let due = healed_after(acknowledged, faults).saturating_add(bounds.received_ns);
         let stayed = |member: &&Session<'_>| {
             member.subscribed < line.start_ns && member.connection.alive_until.is_none_or(|until| until > due)
         };
         let Some(witness) = members.iter().find(stayed) else { continue };
+
         let taken_along = members.iter().filter_map(|member| member.connection.over).any(|over| {
             (line.start_ns..due).contains(&over) && faults.iter().any(|fault| struck(fault, line.start_ns, over))
         });
@@ -65,6 +69,7 @@ fn lost(
                 .iter()
                 .filter_map(|member| member.connection.over)
                 .any(|over| (line.start_ns..begun_until).contains(&over));
+
         if !taken_along && !begun {
             let what = format!(
                 "{} number {} of {}, acknowledged by {} at {acknowledged} ns, came to no member of {group}; connection {} at \
@@ -78,10 +83,12 @@ fn lost(
                 witness.subscribed,
                 witness.connection.alive_until
             );
+
             let key = &witness.connection.key;
             found.push(anomaly(Invariant::AcknowledgedPublishIsNotLost, "shared_message_lost", key, what));
         }
     }
+
     found
 }
 
@@ -102,6 +109,7 @@ fn shared_twice(group: &str, members: &[Session<'_>]) -> Vec<Anomaly> {
         .flat_map(|member| member.received.iter().map(move |(message, _, at)| (*at, *message, member)))
         .collect();
     arrivals.sort_by_key(|(at, message, _)| (*at, *message));
+
     let mut found = Vec::new();
     for (at, message, member) in arrivals {
         let (before, earlier) = *first.entry(message).or_insert((at, member));
@@ -115,9 +123,11 @@ fn shared_twice(group: &str, members: &[Session<'_>]) -> Vec<Anomaly> {
             );
             found.push(anomaly(Invariant::OneMemberGetsIt, "shared_twice", &member.connection.key, what));
         }
+
         if !same {
             first.insert(message, (at, member));
         }
     }
+
     found
 }

@@ -9,11 +9,13 @@ fn messages(qos: u8) -> History {
     history.connect("l", "n2", 1, 2_000, 2_100);
     history.add(Op::Subscribe, "l", "n2", 2_200, Some(2_300)).connection = Some(1);
     history.connect("p", "n1", 1, 2_000, 2_100);
+
     for number in 1..=4 {
         let at = 3_000 + 100 * number;
         history.message(Op::Publish, "p", number, qos, at, (number != 3).then_some(at + 50));
         history.message(Op::Receive, "l", number, qos, at + 40, Some(at + 40));
     }
+
     history.ended(Op::Disconnect, "p", "n1", 1, 4_000);
     history.ended(Op::Disconnect, "l", "n2", 1, 9_000);
     history
@@ -37,9 +39,11 @@ fn a_device_is_owed_exactly_its_own_messages_even_on_a_short_connection() {
             let is_second = line.op == Op::Publish && line.message.as_ref().is_some_and(|one| one.number == 2);
             line.device = Some(if is_second { recipient } else { "l" }.to_owned());
         }
+
         history.ended(Op::Drop, "l", "n2", 1, ends_at);
         history
     };
+
     assert_eq!(rejections(&history("other", 9_000).without(|line| is_arrival(line, 2))), BTreeSet::new());
     assert_rejected_only(&history("other", 9_000), "message_invented");
     assert_rejected_only(&history("l", 9_000).without(|line| is_arrival(line, 4)), "message_lost");
@@ -53,6 +57,7 @@ fn valid_deliveries_are_accepted() {
         // Without an answer, it may have been lost.
         assert_eq!(rejections(&messages(qos).without(|line| is_arrival(line, 3))), BTreeSet::new());
     }
+
     let mut again = messages(1);
     again.message(Op::Receive, "l", 1, 1, 3_600, Some(3_600));
     assert_eq!(rejections(&again), BTreeSet::new(), "QoS 1 may come twice");
@@ -107,17 +112,20 @@ fn a_delivery_without_an_earlier_publish_is_rejected() {
 fn shared(qos: u8) -> History {
     let mut history = good();
     history.connect("p", "n1", 1, 2_000, 2_100);
+
     for (member, node) in [("m", "n2"), ("o", "n3")] {
         history.connect(member, node, 1, 2_000, 2_100);
         let line = history.add(Op::Subscribe, member, node, 2_200, Some(2_300));
         line.connection = Some(1);
         line.group = Some("g".to_owned());
     }
+
     for number in 1..=4 {
         let at = 3_000 + 100 * number;
         history.message(Op::Publish, "p", number, qos, at, (number != 3).then_some(at + 50));
         history.arrives(if number % 2 == 1 { "m" } else { "o" }, number, qos, at + 40);
     }
+
     history.ended(Op::Disconnect, "p", "n1", 1, 4_000);
     history.ended(Op::Drop, "m", "n2", 1, 4_000);
     history.ended(Op::Disconnect, "o", "n3", 1, 9_000);
@@ -130,10 +138,13 @@ fn valid_shared_subscription_deliveries_are_accepted() {
         assert_eq!(rejections(&shared(qos)), BTreeSet::new());
         assert_eq!(rejections(&shared(qos).without(|line| is_arrival(line, 3))), BTreeSet::new(), "not acknowledged");
     }
+
     let mut again = shared(1);
     again.arrives("o", 4, 1, 3_600);
     assert_eq!(rejections(&again), BTreeSet::new(), "the same member may get QoS 1 again");
+
     let mut left = shared(1);
+
     // The first one had ended, and nobody knows whether it took charge.
     left.arrives("o", 3, 1, 4_100);
     assert_eq!(rejections(&left), BTreeSet::new());
@@ -144,6 +155,7 @@ fn a_lost_shared_message_is_rejected_even_if_the_chosen_member_left() {
     for number in [1, 2, 4] {
         assert_rejected_only(&shared(1).without(|line| is_arrival(line, number)), "shared_message_lost");
     }
+
     // Without a member that was there all the time there is no promise.
     let nobody = |line: &Operation| is_arrival(line, 4) || (line.key == "o" && line.op == Op::Disconnect);
     let mut history = shared(1).without(nobody);
@@ -204,10 +216,12 @@ fn kept(qos: u8) -> History {
     history.ended(Op::HoldEnd, "l", "n2", 1, 3_400);
     history.connect("l", "n3", 2, 20_000, 20_100);
     history.message(Op::Receive, "l", 4, qos, 20_200, Some(20_200)).connection = Some(2);
+
     for line in history.0.iter_mut().filter(|line| line.key == "l" || line.key == "p") {
         line.persistent = true;
         line.session_present = (line.op == Op::Connect).then_some(line.connection == Some(2));
     }
+
     history
 }
 

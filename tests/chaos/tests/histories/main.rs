@@ -47,6 +47,7 @@ impl History {
             persistent: false,
             session_present: None,
         });
+
         let last = self.0.len() - 1;
         &mut self.0[last]
     }
@@ -95,17 +96,20 @@ fn good() -> History {
     history.status("a", "n2", 400, true, Some(5), 10);
     history.connect("a", "n2", 2, 500, 600);
     history.ended(Op::HoldEnd, "a", "n1", 1, 450);
+
     history.status("a", "n3", 700, true, Some(6), 12);
     history.connect("b", "n3", 1, 800, 900);
     history.status("b", "n1", 1_000, true, Some(7), 14);
     history.ended(Op::Drop, "a", "n2", 2, 1_100);
     history.status("a", "n1", 1_150, true, Some(6), 14);
     history.status("a", "n2", 1_300, false, Some(6), 15);
+
     for (place, node) in ["n1", "n2", "n3"].into_iter().enumerate() {
         let at = REST + 100 * place as u64;
         history.status("a", node, at, false, Some(6), 20);
         history.status("b", node, at + 20, true, Some(7), 20);
     }
+
     history.ended(Op::Disconnect, "b", "n3", 1, REST + 1_000);
     history
 }
@@ -120,6 +124,7 @@ fn at_rest() -> Vec<Fault> {
         killed: false,
         contained: false,
     };
+
     vec![quiet]
 }
 
@@ -149,6 +154,7 @@ fn struck(from_ns: u64, to_ns: u64) -> Vec<Fault> {
         killed: false,
         contained: false,
     };
+
     at_rest().into_iter().chain([fault]).collect()
 }
 
@@ -234,8 +240,10 @@ fn false_offline_under_a_held_connection_is_rejected() {
     history.connect("c", "n1", 1, 2_000, 2_100);
     history.status("c", "n2", 2_200, false, Some(8), 17);
     history.ended(Op::Drop, "c", "n1", 1, 2_300);
+
     let found = rejections(&history);
     assert_eq!(found, BTreeSet::from(["false_while_held".to_owned(), "no_order".to_owned()]));
+
     let anomalies = all(&history.0, &at_rest(), BOUNDS);
     assert!(anomalies.iter().all(|anomaly| anomaly.invariant == Invariant::NoFalseOffline), "{anomalies:?}");
 }
@@ -255,8 +263,10 @@ fn an_online_client_of_a_dead_node_is_rejected_before_the_node_restarts() {
     history.connect("c", "n2", 1, 2_000, 2_100);
     history.ended(Op::Drop, "c", "n2", 1, 2_300);
     history.status("c", "n1", 2_200 + BOUNDS.ghost_ns + 1, true, Some(8), 17);
+
     let mut faults = struck(2_200, 50_000);
     assert_eq!(rejections_with(&history, &faults), [""; 0], "a living node may be unable to tell the others");
+
     faults[1].killed = true;
     assert_eq!(rejections_with(&history, &faults), ["ghost"]);
 }
@@ -319,8 +329,10 @@ fn an_unacknowledged_connect_may_take_effect_late_or_never() {
         history.status("c", "n2", 2_300, online, online.then_some(8), 17);
         history.status("c", "n2", 2_400, false, online.then_some(8), 18);
         assert_eq!(rejections(&history), BTreeSet::new(), "online {online}");
+
         // But once it was over it stays so.
         history.status("c", "n2", 2_500, true, Some(9), 19);
+
         let found = rejections(&history);
         assert_eq!(found.contains("no_order"), online, "{found:?}");
     }
@@ -356,6 +368,7 @@ fn disks() -> BTreeMap<String, Disk> {
         epoch,
         transition: transition.to_owned(),
     };
+
     let transitions = vec![
         logged(9, 0, "a", 5, "connected"),
         logged(12, 0, "a", 5, "disconnected"),
@@ -365,6 +378,7 @@ fn disks() -> BTreeMap<String, Disk> {
         logged(15, 0, "a", 6, "disconnected"),
         logged(21, 0, "b", 7, "disconnected"),
     ];
+
     let whole = Disk { last_index: BTreeMap::from([(1, 21)]), transitions };
     let mut behind = whole.clone();
     behind.transitions.pop();

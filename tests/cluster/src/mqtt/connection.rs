@@ -151,6 +151,7 @@ impl Connection {
             Arrival::Packet(packet) if packet.kind() == kind::CONNACK && packet.body.len() >= 2 => packet,
             other => return Err(Refused::NoConnack(format!("{other:?}"))),
         };
+
         let properties = properties::of(&packet).to_vec();
         match packet.body[1] {
             0 => Ok(Connack { session_present: packet.body[0] & 1 == 1, code: 0, properties }),
@@ -179,13 +180,16 @@ impl Connection {
             if let Some(packet) = Packet::take(&mut self.received) {
                 return Arrival::Packet(packet);
             }
+
             if self.over {
                 return Arrival::Closed(std::mem::take(&mut self.received));
             }
+
             let left = within.saturating_sub(began.elapsed());
             if left.is_zero() {
                 return Arrival::Silence;
             }
+
             let mut bytes = [0; 4096];
             match self.receive(&mut bytes, left) {
                 Ok(0) => self.over = true,

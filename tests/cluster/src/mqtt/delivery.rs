@@ -17,6 +17,7 @@ impl Connection {
     /// What came instead, or another QoS than was asked for.
     pub fn subscribe_at(&mut self, filter: &str, qos: u8) -> Result<Vec<Packet>, String> {
         self.send(&subscribe(self.version, 1, &[(filter, qos)]))?;
+
         let began = Instant::now();
         let mut before = Vec::new();
         loop {

@@ -31,10 +31,12 @@ impl QuicLink {
     pub(super) fn open(to: SocketAddr, authority: &str, identity: Option<&Identity>) -> io::Result<Self> {
         let mut tls = tls::client_config(authority, identity).map_err(io::Error::other)?;
         tls.alpn_protocols = vec![b"mqtt".to_vec()];
+
         let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).map_err(io::Error::other)?));
         let mut transport = TransportConfig::default();
         transport.keep_alive_interval(Some(PING_INTERVAL));
         config.transport_config(Arc::new(transport));
+
         // Binds only the local address that leads to the server.
         let probe = UdpSocket::bind(("0.0.0.0", 0))?;
         probe.connect(to)?;

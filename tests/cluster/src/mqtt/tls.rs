@@ -24,6 +24,7 @@ pub static SERVER_CERTIFICATE: LazyLock<(Identity, String)> = LazyLock::new(|| {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(DnType::CommonName, "test authority");
+
     let authority =
         CertifiedIssuer::self_signed(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
@@ -49,11 +50,13 @@ pub fn client_config(authority: &str, identity: Option<&Identity>) -> Result<Cli
     let mut roots = RootCertStore::empty();
     let authority = CertificateDer::from_pem_slice(authority.as_bytes()).map_err(|error| error.to_string())?;
     roots.add(authority).map_err(|error| error.to_string())?;
+
     #[expect(deprecated, reason = "TLS uses ring, which has no post-quantum key exchange")]
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .with_root_certificates(roots);
+
     let config = match identity {
         None => builder.with_no_client_auth(),
         Some(identity) => {
@@ -66,5 +69,6 @@ pub fn client_config(authority: &str, identity: Option<&Identity>) -> Result<Cli
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key))))
         }
     };
+
     Ok(config)
 }

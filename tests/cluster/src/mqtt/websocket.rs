@@ -29,23 +29,27 @@ impl WebSocket {
         let mut stream = TcpStream::connect_timeout(&to, HANDSHAKE_WITHIN).map_err(fail)?;
         stream.set_nodelay(true).map_err(fail)?;
         stream.set_read_timeout(Some(HANDSHAKE_WITHIN)).map_err(fail)?;
+
         let request = format!(
             "GET {path} HTTP/1.1\r\nHost: {to}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
              Sec-WebSocket-Key: {KEY}\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n"
         );
         stream.write_all(request.as_bytes()).map_err(fail)?;
+
         let mut head = Vec::new();
         let mut byte = [0];
         while !head.ends_with(b"\r\n\r\n") {
             stream.read_exact(&mut byte).map_err(fail)?;
             head.push(byte[0]);
         }
+
         let head = String::from_utf8_lossy(&head).to_lowercase();
         let wanted = [
             "101".to_owned(),
             format!("sec-websocket-accept: {}", ACCEPT.to_lowercase()),
             "sec-websocket-protocol: mqtt".to_owned(),
         ];
+
         match wanted.iter().find(|wanted| !head.contains(wanted.as_str())) {
             Some(missing) => Err(format!("the handshake lacks {missing:?}: {head}")),
             None => Ok(WebSocket { stream, raw: Vec::new(), data: Vec::new(), closed: false }),
@@ -77,6 +81,7 @@ impl WebSocket {
                 frame.extend((bytes.len() as u64).to_be_bytes());
             }
         }
+
         frame.extend(MASK);
         frame.extend(bytes.iter().zip(MASK.iter().cycle()).map(|(byte, mask)| byte ^ mask));
         self.stream.write_all(&frame)
@@ -95,16 +100,20 @@ impl WebSocket {
                 self.data.drain(..count);
                 return Ok(count);
             }
+
             if self.closed {
                 return Ok(0);
             }
+
             if self.take_frame() {
                 continue;
             }
+
             let left = within.saturating_sub(began.elapsed());
             if left.is_zero() {
                 return Err(Error::from(ErrorKind::TimedOut));
             }
+
             self.stream.set_read_timeout(Some(left))?;
             let mut bytes = [0; 4096];
             match self.stream.read(&mut bytes)? {
@@ -125,11 +134,13 @@ impl WebSocket {
         if self.raw.len() < head + size {
             return false;
         }
+
         match first & 0x0f {
             0 | 2 => self.data.extend(&self.raw[head..head + size]),
             8 => self.closed = true,
             _ => {}
         }
+
         self.raw.drain(..head + size);
         true
     }

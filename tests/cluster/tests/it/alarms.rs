@@ -36,10 +36,13 @@ fn alarms_are_listed_published_and_sent_to_a_sink() {
         [&raised["subject"], &raised["severity"], &raised["node"]],
         [&json!("n3"), &json!("critical"), &Value::Null]
     );
+
     let (code, listed) = outcome(cli(&cluster, (1, OPERATOR), &["alarms"]).output());
     assert!(code == Some(0) && listed.contains("node_down") && listed.contains("n3 did not respond"), "{listed}");
+
     cluster.start_all();
     assert_eq!(await_event(&mut events, "$events/alarm_cleared", "node_down")["subject"], "n3");
+
     let mut bodies = String::new();
     deadline::until("the sink gets both events", TIMEOUT, || {
         bodies.extend(pager.take_accepted().iter().map(|request| String::from_utf8_lossy(&request.body).into_owned()));

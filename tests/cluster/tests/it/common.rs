@@ -140,6 +140,7 @@ pub(crate) fn cli(cluster: &Cluster, (place, account): (usize, Account<'_>), arg
         .env("ROLLCALL_URL", format!("http://{}", addresses.http))
         .env("ROLLCALL_USER", account.0)
         .env("ROLLCALL_PASSWORD", account.1);
+
     command
 }
 

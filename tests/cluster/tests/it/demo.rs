@@ -18,13 +18,16 @@ fn the_demo_succeeds_and_prints_a_command_to_try() {
         .stderr(File::create(folder.path().join("errors")).unwrap())
         .spawn()
         .unwrap();
+
     let status = deadline::until("the demo ends", DEMO_WITHIN, || match child.try_wait() {
         Ok(Some(status)) => Ok(status),
         other => Err(format!("{other:?}; so far: {}", std::fs::read_to_string(&output).unwrap_or_default())),
     });
+
     let text = std::fs::read_to_string(&output).unwrap();
     let errors = std::fs::read_to_string(folder.path().join("errors")).unwrap();
     assert_eq!(status.code(), Some(0), "{text}\n{errors}");
+
     for wanted in [
         "curl",
         "dXNlcjA6c2VjcmV0MA==",

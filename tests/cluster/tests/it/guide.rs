@@ -91,12 +91,14 @@ pub(crate) fn run(steps: &[Step], extra_path: Option<&Path>) -> Vec<String> {
         .stderr(File::create(&errors).unwrap())
         .spawn()
         .unwrap();
+
     let mut shell = Process(shell);
     let transcript = || {
         let printed = fs::read_to_string(&output).unwrap();
         let current = steps.get(printed.matches(SEPARATOR).count());
         format!("{printed}{}\nstopped at {current:?}", fs::read_to_string(&errors).unwrap())
     };
+
     let status = deadline::until("the shell exits", TIMEOUT, || match shell.0.try_wait() {
         Ok(Some(status)) => Ok(status),
         other => Err(format!("{other:?}: {}", transcript())),

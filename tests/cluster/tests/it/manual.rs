@@ -48,11 +48,13 @@ fn guides() -> Vec<Step> {
         if marked.is_empty() {
             continue;
         }
+
         // A subshell keeps a page from relying on another page's variables or background jobs.
         steps.push(Step::new(page, "(\n", None));
         steps.extend(marked);
         steps.push(Step::new(page, "kill $(jobs -pr) 2> /dev/null || true\n)\n", None));
     }
+
     steps
 }
 

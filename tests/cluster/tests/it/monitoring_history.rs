@@ -43,12 +43,15 @@ fn the_history_survives_the_loss_of_a_node_and_a_restart() {
     cluster.start_all();
     await_item(&cluster, 2, "stats", "history", &load);
     put(&cluster, "fleets/cars", &json!({"client_ids": ["car-*", "van-*"], "created_at": 1}));
+
     await_item(&cluster, 2, FLEET, "history", &counts);
     await_item(&cluster, 0, FLEET, "history", &counts);
     api(&cluster, 0, "DELETE", "fleets/cars", &Value::Null);
     put(&cluster, "fleets/cars", &json!({"client_ids": ["car-*"]}));
+
     let recreated = json_of(&api(&cluster, 0, "GET", FLEET, &Value::Null));
     assert!(!recreated["history"].as_array().unwrap().contains(&counts), "{recreated}");
+
     await_item(&cluster, 2, "alarms/history", "alarms", &down("interrupted"));
     for (command, expected) in
         [("alarms --history", "node_down"), ("nodes --resources", "GiB"), ("listeners", "mesh"), ("settings", "***")]

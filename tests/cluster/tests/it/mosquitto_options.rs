@@ -50,22 +50,27 @@ fn a_wide_subscription_receives_only_permitted_messages_live_retained_and_queued
     wait_for_format_7(&cluster);
     put_policy(&cluster, "secret", &json!({"effect": "deny", "actions": ["sub"], "resources": ["a/secret"]}));
     assert_eq!(call(&cluster, (0, ADMIN), "PUT", "policies/secret/place", &json!({"place": 0})).status, 204);
+
     let mut writer = cluster.connect(2, "writer");
     deadline::until("every node denies the topic", WITHIN, || {
         let is_denied = |place| cluster.connect(place, "probe").subscribe("$share/g/a/#").is_err();
         ALL.into_iter().all(is_denied).then_some(()).ok_or_else(|| "a shared subscription is granted".to_owned())
     });
+
     let mut publish = |payload: &[u8], retain| {
         for topic in ["a/secret", "a/open"] {
             assert_eq!(writer.publish_acknowledged(topic, payload, retain).unwrap() & 0x80, 0);
         }
     };
     publish(b"retained", true);
+
     let device = persistent(Version::V5, "device");
     let mut reader = subscribed(&cluster, 0, &device, "a/#", 1);
     assert_hears(&mut reader, "a/open", b"retained", WITHIN);
+
     publish(b"live", false);
     assert_hears(&mut reader, "a/open", b"live", WITHIN);
+
     reader.disconnect().unwrap();
     publish(b"queued", false);
     assert_hears(&mut resume(&cluster, 1, &device), "a/open", b"queued", WITHIN);
@@ -100,6 +105,7 @@ fn system_topics_count_bytes_and_retained_messages() {
     let cluster = cluster(&[]);
     let (mut writer, _) = arrive(&cluster, 0, &user_connect(Version::V311, "writer"));
     assert_eq!(writer.publish_acknowledged("t", &[0; 1000], true), Ok(0));
+
     let value = |place, name: &str| -> u64 {
         let exporter = account_connect(OPERATOR, Version::V5, "exporter");
         next_text(&mut subscribed(&cluster, place, &exporter, &format!("$SYS/broker/{name}"), 0), WITHIN)
@@ -109,6 +115,7 @@ fn system_topics_count_bytes_and_retained_messages() {
     assert!(value(0, "bytes/sent") >= 8, "at least the writer's CONNACK and PUBACK");
     assert_eq!((value(0, "publish/bytes/received"), value(0, "publish/messages/received")), (1000, 1));
     assert!((1001..2000).contains(&value(0, "bytes/received")));
+
     deadline::until("the nodes' counts add up", WITHIN, || {
         let counts = ALL.map(|place| value(place, "retained messages/count"));
         if counts.iter().sum::<u64>() == 1 { Ok(()) } else { Err(format!("{counts:?}")) }

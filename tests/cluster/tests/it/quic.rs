@@ -33,8 +33,10 @@ fn two_stacks_exchange_messages_at_every_qos(cluster: &Cluster) {
     if !tools::available("MQTT over QUIC with aioquic", "the Python package aioquic", python.is_some()) {
         return;
     }
+
     let mut echo = connect(cluster, 0, "quinn");
     echo.subscribe_at("quic/request", 2).unwrap();
+
     let mut command = Command::new(python.unwrap());
     command.arg(binary::workspace_root().join("tests/cluster/clients/quic.py"));
     command.args([&cluster.nodes[1].addresses.mqtt.port().to_string(), USER.0, USER.1, &SERVER_CERTIFICATE.1]);
@@ -48,6 +50,7 @@ fn two_stacks_exchange_messages_at_every_qos(cluster: &Cluster) {
                 kind::PUBLISH | kind::PUBREL => echo.answer(&packet).unwrap(),
                 _ => echo.settle(&packet, &mut unacknowledged),
             }
+
             if let Some(request) = packet.delivered(Version::V5) {
                 assert_eq!(request.qos, echoed);
                 unacknowledged.extend((echoed > 0).then_some(u16::from(echoed)));
@@ -63,9 +66,11 @@ fn a_client_that_changes_its_address_stays_online_without_an_event(cluster: &Clu
     if !rollcall_test_platforms::linux_provides("other loopback addresses") {
         return;
     }
+
     let mut events = watcher(cluster, 1, "events", "$events/+", 1);
     let mut roamer = connect(cluster, 0, "roamer");
     roamer.subscribe_at("roaming", 1).unwrap();
+
     let epoch = cluster.answer(2, "roamer").epoch;
     for address in [[127, 0, 0, 2], [127, 0, 0, 3]] {
         roamer.move_to(address.into());
@@ -76,7 +81,9 @@ fn a_client_that_changes_its_address_stays_online_without_an_event(cluster: &Clu
     }
     assert_eq!(cluster.answer(2, "roamer").epoch, epoch);
     assert_eq!(total(cluster, 0, "rollcall_quic_migrations_total", ""), 2.0);
+
     roamer.disconnect().unwrap();
+
     let of_roamer =
         std::iter::from_fn(|| next_event(&mut events, WITHIN)).filter(|(_, event)| event["clientid"] == "roamer");
     let of_roamer = of_roamer.filter(|(topic, _)| topic.ends_with("connected"));
@@ -122,10 +129,12 @@ fn a_node_whose_lease_has_ended_sends_no_data(cluster: &mut Cluster) {
     cluster.nodes[2].pause();
     stale.publish("stale", b"late").and_then(|()| stale.send(&[0xc0, 0])).unwrap();
     cluster.wait_online(&[0, 1], "stale", false, cluster.offline_within() + Duration::from_secs(20));
+
     let before = stale.stream_frames_received();
     cluster.nodes[2].resume();
     assert_eq!(stale.to_the_end(WITHIN), Ok(Vec::new()));
     assert_eq!(stale.stream_frames_received(), before);
+
     let again = user_connect(Version::V5, "stale");
     deadline::until("the node accepts QUIC again", WITHIN, || {
         try_connect(cluster, 2, &again).map_err(|why| format!("{why:?}"))

@@ -64,6 +64,7 @@ impl Run {
         let began = Instant::now();
         let mut moved = Instant::now();
         let mut waiting = BTreeSet::new();
+
         let mut id = 0_u16;
         let mut number = 0_u64;
         let mut ended = false;
@@ -78,10 +79,12 @@ impl Run {
                     connection.send_publish(&topic(place), payload.as_bytes(), 1, id).unwrap();
                     assert!(waiting.insert(id), "{id} is under way since 65 535 messages");
                 }
+
                 ended = is_last;
                 number = number + u64::from(!is_last);
                 continue;
             }
+
             match connection.next(Duration::from_millis(1)) {
                 Arrival::Packet(packet) => {
                     let (id, code) = packet.acknowledgement().unwrap_or_else(|| panic!("no PUBACK but {packet:?}"));
@@ -94,6 +97,7 @@ impl Run {
                 closed @ Arrival::Closed(_) => panic!("the publisher: {closed:?}"),
             }
         }
+
         number
     }
 
@@ -106,6 +110,7 @@ impl Run {
                 other => panic!("subscriber {place} waits for {next}: {other:?}"),
             };
             connection.answer(&packet).unwrap();
+
             let Some(message) = packet.delivered(connection.version()) else { continue };
             match std::str::from_utf8(&message.payload).unwrap() {
                 LAST => {
@@ -131,10 +136,13 @@ impl Run {
             let text = number.to_string();
             let code = connection.publish_acknowledged(&topic, text.as_bytes(), true);
             assert!(matches!(code, Ok(0 | NO_MATCHING_SUBSCRIBERS)), "{code:?}");
+
             kept.insert(topic, text.clone());
             assert_eq!(connection.publish_acknowledged("soak/shared", text.as_bytes(), false), Ok(0));
+
             number += 1;
         }
+
         self.shared_over.store(true, SeqCst);
         (number, kept)
     }
@@ -166,10 +174,12 @@ impl Run {
             let connect = user_connect(version, &format!("guest-{}", number % 7));
             let mut connection = cluster.connect_as(usize::try_from(number % 3).unwrap(), &connect);
             drop(connection.subscribe_at(&format!("soak/guest/{number}/#"), 1).unwrap());
+
             let leaves = Instant::now() + Duration::from_secs(1);
             while let Some(left) = leaves.checked_duration_since(Instant::now()) {
                 connection.next(left);
             }
+
             if number.is_multiple_of(4) {
                 connection.disconnect().unwrap();
             }
@@ -195,23 +205,28 @@ fn watch(cluster: &Cluster, run: &Run) -> Vec<(Duration, Vec<u64>)> {
     let mut looks = Vec::new();
     let mut before = (0, Duration::ZERO);
     println!("   s  messages/s  guests    n1 KiB    n2 KiB    n3 KiB  dropped");
+
     while !run.is_over() {
         let next = began + Duration::from_secs(LOOKS_EVERY_S * (looks.len() as u64 + 1));
         while Instant::now() < next.min(run.until) {
             rollcall_test_cluster::deadline::pause();
         }
+
         let memory: Vec<u64> =
             cluster.nodes.iter().map(|node| resident_kib(node.process_id().expect("the node runs"))).collect();
         let dropped: f64 = (0..cluster.nodes.len()).map(|node| dropped(cluster, node)).sum();
         let acknowledged = run.acknowledged.load(SeqCst);
         let guests = run.came_and_went.load(SeqCst);
+
         let at = began.elapsed();
         let rate = (acknowledged - before.0) * 1_000 / u64::try_from((at - before.1).as_millis()).unwrap_or(1).max(1);
         before = (acknowledged, at);
+
         let columns: Vec<String> = memory.iter().map(|kib| format!("{kib:>10}")).collect();
         println!("{:>4} {rate:>11} {guests:>7}{} {dropped:>8}", at.as_secs(), columns.concat());
         looks.push((at, memory));
     }
+
     looks
 }
 
@@ -232,21 +247,25 @@ fn sustained_load_keeps_memory_flat_and_loses_nothing_acknowledged() {
     if !rollcall_test_platforms::linux_provides("/proc") {
         return;
     }
+
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seconds = number(MINUTES_VARIABLE).map_or(SECONDS, |minutes| minutes * 60);
     let cluster =
         Cluster::start(Options { messages_per_second: 0, ..Options::alone("measures memory at a constant rate") });
     let cluster = &cluster;
+
     let subscriber = |id: String, node: usize, filter: &str| {
         let mut connection = cluster.connect_as(node, &user_connect(Version::V5, &id).keep_alive(0));
         assert_eq!(connection.subscribe_at(filter, 1), Ok(Vec::new()));
         connection
     };
+
     let listeners: Vec<_> = (0..SUBSCRIBERS)
         .map(|place| subscriber(format!("listener-{place}"), place % 3, &topic(place % TOPICS)))
         .collect();
     let members: Vec<_> =
         (0..MEMBERS).map(|place| subscriber(format!("member-{place}"), place, "$share/group/soak/shared")).collect();
+
     let publishers = [0, 1]
         .map(|node| cluster.connect_as(node, &user_connect(Version::V5, &format!("publisher-{node}")).keep_alive(0)));
     let run = Run {
@@ -257,6 +276,7 @@ fn sustained_load_keeps_memory_flat_and_loses_nothing_acknowledged() {
         reached: (0..SUBSCRIBERS).map(|_| AtomicU64::new(0)).collect(),
         shared_over: AtomicBool::new(false),
     };
+
     let run = &run;
     let (looks, kept) = std::thread::scope(|scope| {
         let [first, second] = publishers;
@@ -292,15 +312,19 @@ fn sustained_load_keeps_memory_flat_and_loses_nothing_acknowledged() {
         for message in packets.drain(..).filter_map(|packet| packet.delivered(Version::V5)) {
             retained.insert(message.topic, String::from_utf8(message.payload).unwrap());
         }
+
         if retained.len() >= kept.len() {
             break;
         }
+
         let Arrival::Packet(packet) = newcomer.next(STANDS_STILL_AT_MOST) else {
             panic!("of {} retained messages came {}", kept.len(), retained.len())
         };
+
         newcomer.answer(&packet).unwrap();
         packets.push(packet);
     }
+
     assert_eq!(retained, kept);
     assert_eq!(grown(&looks), Vec::<String>::new());
 }

@@ -58,18 +58,22 @@ fn ask(nodes: &[SocketAddr], first: u32, clients: u32, progress: &Progress) -> V
         if progress.over.load(SeqCst) {
             break;
         }
+
         // Neighbours in time are neither neighbours in number nor at one node.
         let client = turn.wrapping_mul(2_654_435_761) % clients;
         let node = nodes[usize::try_from(turn).unwrap_or(0) % nodes.len()];
         let target = status_target(&client_id(client));
+
         // A node that is dead, or cannot know, gives no answer to compare.
         if let Ok(response) = request(node, "GET", &target, &[("Authorization", &authorization)])
             && let Ok(answer) = Answer::of(&response)
         {
             answers.push(answered(client, &answer));
         }
+
         deadline::pause();
     }
+
     answers
 }
 
@@ -93,16 +97,19 @@ fn kill_in_turn(cluster: &mut Cluster, spared: usize, progress: &Progress, (kill
     let mut last = None;
     for _ in 0..kills {
         more_connects(&progress.connects, share, within(share));
+
         let leader = cluster.leader();
         let may_die = |node: &usize| *node != spared && Some(*node) != last;
         let victim =
             Some(leader).filter(may_die).or((0..cluster.nodes.len()).find(may_die)).expect("one of the others");
         last = Some(victim);
+
         cluster.nodes[victim].kill();
         more_connects(&progress.connects, share / 10, within(share / 10));
         cluster.nodes[victim].start();
         cluster.wait_node_ready(victim);
     }
+
     more_connects(&progress.connects, share, within(share));
 }
 
@@ -148,16 +155,20 @@ fn assert_nothing(whose: &str, wrong: &[String]) {
 fn judge(whose: &str, record: &Record, stream: &[Told]) -> usize {
     let lives: Vec<usize> = record.lives.iter().map(Vec::len).collect();
     println!("{whose}: events heard on each of its connections: {lives:?}; not heard:");
+
     for (first, last, events) in checker::missing_runs(&record.lives, stream) {
         println!("  {events} from {first:?} to {last:?}");
     }
+
     for (turn, life) in record.lives.iter().enumerate() {
         assert_nothing(whose, &checker::unbroken(life, turn == 0));
     }
     assert!(record.stayed, "{whose} had no connection at the end");
+
     let last = record.lives.last().expect("a subscriber that stayed has a connection");
     assert_nothing(whose, &checker::complete(last, stream, record.lives.len() == 1));
     assert_nothing(whose, &checker::filled(&record.lives, &record.fills, stream));
+
     match checker::gaps_are_noticed(&record.lives, stream) {
         Ok(gaps) => gaps,
         Err(wrong) => {
@@ -173,6 +184,7 @@ fn under_churn_and_crashes_all_watchers_see_one_history_that_matches_queries() {
     let clients = u32::try_from(number(CLIENTS_VARIABLE, CLIENTS)).expect("fewer clients");
     let events = number(EVENTS_VARIABLE, EVENTS);
     let kills = (events / EVENTS_FOR_A_KILL).max(KILLS_MIN);
+
     // Of the events, half are connects.
     let share = events / 2 / (kills + 1);
     let options = Options {
@@ -181,21 +193,25 @@ fn under_churn_and_crashes_all_watchers_see_one_history_that_matches_queries() {
         messages_per_second: 0,
         ..Options::alone("saturates the CPU with reconnects")
     };
+
     let partitions = options.partitions;
     let mut cluster = Cluster::start(options);
     let http: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.http).collect();
     let mqtt: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
     let spared = (cluster.leader() + 1) % 3;
+
     let progress = Progress::default();
     let finish = OnceLock::new();
     let places: Vec<subscriber::Place<'_>> =
         (0..3).map(|node| subscriber::Place { node, mqtt: mqtt[node], http: &http }).collect();
     let from = feed::now(&http, 0).unwrap();
+
     let first: Vec<_> = places.iter().map(|place| subscriber::subscribe(place).unwrap()).collect();
     let began = Instant::now();
     let progress = &progress;
     let finish = &finish;
     let http = &http;
+
     let mqtt = &mqtt;
     let from = &from;
     let places = &places;
@@ -204,50 +220,64 @@ fn under_churn_and_crashes_all_watchers_see_one_history_that_matches_queries() {
             progress.over.store(true, SeqCst);
             drop(finish.set(Finish { marks: Vec::new(), until: Instant::now() }));
         });
+
         let wanderer = scope.spawn(move || wander(http, from, finish));
         let listeners: Vec<_> = places
             .iter()
             .zip(first)
             .map(|(place, first)| scope.spawn(move || listen(scope, place, first, from.clone(), finish)))
             .collect();
+
         let step = load::workers(clients);
         let workers: Vec<_> = (0..step)
             .map(|first| scope.spawn(move || load::reconnect(mqtt, (first, step), clients, progress)))
             .collect();
+
         let asking: Vec<_> = (0..ASKING)
             .map(|one| scope.spawn(move || ask(http, one * (u32::MAX / ASKING), clients, progress)))
             .collect();
         kill_in_turn(&mut cluster, spared, progress, (kills, share));
         progress.over.store(true, SeqCst);
+
         let rate = progress.connects.load(SeqCst) * 2 / began.elapsed().as_secs().max(1);
         println!("{} connects, about {rate} events a second", progress.connects.load(SeqCst));
+
         for worker in workers {
             worker.join().unwrap();
         }
+
         let mut answers: Vec<Answered> = asking.into_iter().flat_map(|asking| asking.join().unwrap()).collect();
         wait_until_all_are_gone(&cluster, spared, clients);
+
         let marks = one_for_each_partition(&cluster, spared, clients, partitions);
         let stay: Vec<_> = marks.iter().map(|mark| cluster.connect(spared, &client_id(*mark))).collect();
+
         for client in marks.iter().copied().chain((0..clients).step_by(7).take(100)) {
             answers.push(answered(client, &cluster.ask(spared, &client_id(client)).unwrap()));
         }
+
         let until = Instant::now() + within(events);
         assert!(finish.set(Finish { marks, until }).is_ok());
+
         let (stream, streams) = wanderer.join().unwrap().unwrap();
         let records: Vec<Record> = listeners.into_iter().map(|listener| listener.join().unwrap().unwrap()).collect();
+
         // What says why, should a subscriber have missed something.
         for name in ["rollcall_messages_dropped_total", "rollcall_event_feed_gaps_total"] {
             let samples = metrics::samples(cluster.nodes[spared].addresses.admin, name).unwrap();
             println!("{name} of the spared node: {samples:?}");
         }
+
         drop(stay);
         (stream, records, answers, streams)
     });
 
     assert_nothing("the stream", &checker::whole(&stream));
+
     let connects = stream.iter().filter(|told| told.change == told::Change::Connected).count() as u64;
     assert!(connects >= progress.connects.load(SeqCst), "{connects} connects, more were acknowledged");
     assert!(stream.iter().any(|told| told.synthetic), "nobody was lost with a node");
+
     let mut noticed = 0;
     for (node, record) in records.iter().enumerate() {
         let whose = format!("the subscriber at n{}", node + 1);
@@ -255,6 +285,7 @@ fn under_churn_and_crashes_all_watchers_see_one_history_that_matches_queries() {
         noticed += judge(&whose, record, &stream);
     }
     assert!(noticed > 0, "nodes died, and no subscriber noticed that it had missed anything");
+
     let compared = match checker::agree(&stream, &answers) {
         Ok(compared) => compared,
         Err(wrong) => {
@@ -262,6 +293,7 @@ fn under_churn_and_crashes_all_watchers_see_one_history_that_matches_queries() {
             0
         }
     };
+
     println!(
         "{} events of {clients} clients over {streams} streams, {kills} kills; subscribers had {:?} connections and noticed \
          {noticed} gaps, all filled; {compared} answers agree",

@@ -31,17 +31,21 @@ fn call_every_action(relay: &[&str]) {
     if !tools::available("the TDMQ SDK", "the packages in tests/cluster/clients/requirements.txt", python.is_some()) {
         return;
     }
+
     let cluster = Cluster::beside_others();
     for role in ["admin", "viewer"] {
         put(&cluster, &format!("access-keys/{role}"), &json!({"secret_key": SECRET_KEY, "role": role}));
     }
+
     put(&cluster, "history/default", &json!({"filters": ["fleet/#"]}));
+
     let node = cluster.nodes[0].addresses;
     let mut script = Command::new(python.unwrap());
     script.arg(binary::workspace_root().join("tests/cluster/clients/tdmq.py"));
     script.args([&node.admin.to_string(), SECRET_KEY, &node.mqtt.port().to_string(), USER.0, USER.1]);
     script.args(relay).env("PYTHONDONTWRITEBYTECODE", "1");
     assert_eq!(output_of(&mut script), "61 actions succeeded, 19 are unsupported\n");
+
     let audit = api(&cluster, 0, "GET", "audit?limit=1000", &Value::Null).text();
     assert!(audit.contains("key:admin") && !audit.contains(SECRET_KEY), "{audit}");
 }

@@ -47,10 +47,12 @@ fn publish(cluster: &Cluster, place: usize, topic: &str, payloads: impl Iterator
                 Some(connection) => connection,
                 None => load::connected(cluster.nodes[place].addresses.mqtt, "steps-publisher")?,
             };
+
             match connection.publish_acknowledged(topic, payload.as_bytes(), retain)? {
                 code @ 0x80.. => return Err(format!("refused with {code:#x}")),
                 _ => publisher = Some(connection),
             }
+
             Ok(())
         });
     }
@@ -132,6 +134,7 @@ fn a_rolling_upgrade_loses_nothing_acknowledged_or_is_refused() {
         Some(before) => &[(None, true), (Some(before), false), (None, false)],
         None => &[(None, false)],
     };
+
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.addresses).collect();
     let load = Load::new(&addresses, cluster.offline_within());
     let mut kept = Kept { step: 0, retained: BTreeMap::new() };
@@ -141,6 +144,7 @@ fn a_rolling_upgrade_loses_nothing_acknowledged_or_is_refused() {
             let load = &load;
             (0..nodes).for_each(|home| running.add(scope.spawn(move || devices::run(load, home))));
         }
+
         for (program, keep_way_back) in rounds {
             for place in 0..cluster.nodes.len() {
                 cluster.nodes[place].unset_variable(KEEP_WAY_BACK.0);
@@ -151,8 +155,10 @@ fn a_rolling_upgrade_loses_nothing_acknowledged_or_is_refused() {
                 running.still_goes_on();
             }
         }
+
         println!("{} programs replaced: {}", kept.step, running.ended());
     });
+
     assert!(load.sessions_lost() == 0, "{} sessions were lost", load.sessions_lost());
     assert!(load.longest_silence() < SILENCE_MAX, "no node answered for {:?}", load.longest_silence());
 }

@@ -120,21 +120,26 @@ fn judge(version: Version, answer: &Packet) -> Outcome {
     if answer.first & 0x0F != flags {
         return Err(format!("wrong flags: {answer:?}"));
     }
+
     if version != Version::V5 {
         return Ok(());
     }
+
     if packet(answer.first, &answer.body).len() > usize::from(MOST) {
         return Err(format!("more than {MOST} bytes: {answer:?}"));
     }
+
     let (said, known) = codes(answer);
     if said.iter().any(|code| !known.contains(code)) {
         return Err(format!("an unknown reason code: {answer:?}"));
     }
+
     for unasked in [RESPONSE_INFORMATION, METHOD, SESSION_EXPIRY] {
         if !values(properties::of(answer), unasked).is_empty() {
             return Err(format!("property {unasked:#04x} was not asked for: {answer:?}"));
         }
     }
+
     Ok(())
 }
 
@@ -155,25 +160,30 @@ fn answers(world: &World) -> Outcome {
     let topic = world.name("t");
     let mut subscriber = connected(world, "B", World::open_b)?;
     let mut client = connected(world, "A", World::open)?;
+
     for filter in [topic.as_str(), &"x".repeat(FILTER_TOO_LONG)] {
         subscriber.send(&subscribe(world.version, 1, &[(filter, 2)]));
         next(world, &mut subscriber, kind::SUBACK)?;
     }
+
     client.publish(&Publish::new(&topic, "").at(1, 1));
     next(world, &mut client, kind::PUBACK)?;
     client.publish(&Publish::new(&topic, "").at(2, 2));
     next(world, &mut client, kind::PUBREC)?;
     client.send(&acknowledge(0x62, 2));
     next(world, &mut client, kind::PUBCOMP)?;
+
     let once = subscriber.message()?;
     let twice = subscriber.message()?;
     subscriber.send(&[acknowledge(0x40, once.id), acknowledge(0x50, twice.id)].concat());
     next(world, &mut subscriber, kind::PUBREL)?;
     subscriber.send(&acknowledge(0x70, twice.id));
+
     subscriber.send(&unsubscribe(world.version, 2, &[&topic]));
     next(world, &mut subscriber, kind::UNSUBACK)?;
     subscriber.is_alive()?;
     subscriber.send(&world.connect("B").bytes());
+
     loop {
         match subscriber.receive()? {
             Arrival::Packet(last) if last.kind() == kind::DISCONNECT => judge(world.version, &last)?,

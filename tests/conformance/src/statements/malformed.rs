@@ -135,11 +135,13 @@ fn same_id(world: &World) -> Outcome {
         client.send(&subscribe(world.version, id, &[(&world.name("t"), 0)]));
         let suback = client.expect(kind::SUBACK)?;
         client.send(&unsubscribe(world.version, id, &[&world.name("t")]));
+
         let unsuback = client.expect(kind::UNSUBACK)?;
         if (suback.id(), unsuback.id()) != (id, id) {
             return Err(format!("{id} was answered by {suback:?} and {unsuback:?}"));
         }
     }
+
     Ok(())
 }
 

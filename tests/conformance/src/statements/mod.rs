@@ -35,6 +35,7 @@ pub fn all() -> Vec<Statement> {
         unseen::ROWS,
     ]
     .concat();
+
     all.sort_by_key(|row| (row.version as u8, digits(row.number)));
     all
 }

@@ -64,6 +64,7 @@ fn every_statement_holds_and_every_broken_broker_is_noticed() {
         }
         None => elsewhere(target.as_deref().unwrap_or_default()),
     };
+
     let n1 = place(0);
     let n2 = place(1);
     let one = run::all(&rows, n1, n1);
@@ -74,12 +75,14 @@ fn every_statement_holds_and_every_broken_broker_is_noticed() {
             results.iter().find(own).is_some_and(|result| result.outcome.is_ok())
         })
     };
+
     let holding: Vec<Statement> = rows.iter().copied().filter(|row| holds(row)).collect();
     let broken = run::broken(&holding, n1);
     let mut failed = report("one node", &one);
     failed.extend(report("two nodes", &two));
     failed.extend(failures(&broken).into_iter().map(|line| format!("broken broker: {line}")));
     aloud(&format!("broken brokers: {} tried, all noticed: {}", broken.len(), failures(&broken).is_empty()));
+
     let early: Vec<String> = holding.iter().filter(|row| is_awaited(row)).map(Statement::title).collect();
     if !early.is_empty() && target.is_none() {
         aloud(&format!("\n*** awaited no more; take them off src/awaited.rs: {} ***\n", early.join(", ")));
@@ -94,6 +97,7 @@ fn the_page_about_conformance_matches_the_statement_table() {
     if std::env::var_os("ROLLCALL_TEST_REWRITE").is_some_and(|value| value == "1") {
         std::fs::write(&path, page::rendered()).unwrap();
     }
+
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         found == page::rendered(),
@@ -110,6 +114,7 @@ fn the_table_has_unique_statements_and_no_dangling_references() {
         assert!(known.insert(row.title()), "{} is there twice", row.title());
         assert!(row.number.starts_with("MQTT-"), "{}", row.number);
     }
+
     let tested = rows.iter().filter(|row| matches!(row.seen, Seen::Test(..)));
     let awaited_here = tested.filter(|row| is_awaited(row)).count();
     assert_eq!(awaited_here, awaited::V311.len() + awaited::V5.len(), "src/awaited.rs names what has no test");

@@ -15,11 +15,13 @@ fn written() -> Vec<u8> {
         program: String::new(),
         has_sessions: false,
     };
+
     let (mut writer, mut bytes) = BackupWriter::begin(&head);
     for (group, state) in [(GroupId(0), &b"accounts"[..]), (GroupId(1), b"")] {
         let (before, behind) = writer.group(group, LogIndex(1), state);
         bytes.extend([&before, state, &behind].concat());
     }
+
     bytes.extend(writer.end());
     bytes
 }
@@ -37,6 +39,7 @@ fn read(bytes: &[u8], piece: usize) -> Reading {
             }
         }
     }
+
     (parts, reader.finish())
 }
 
@@ -55,10 +58,12 @@ fn check(input: &[u8], whole: &[u8], read: impl Fn(&[u8], usize) -> Reading) -> 
     if end.is_ok() != (input == whole) {
         return Err(format!("{} bytes end with {end:?}", input.len()));
     }
+
     let in_pieces = read(input, 1 + input.len() % 7);
     if in_pieces != (parts.clone(), end.clone()) {
         return Err(format!("whole {end:?}, in pieces {in_pieces:?}"));
     }
+
     Ok(shape((parts.len(), end.map_err(|error| error.to_string()))))
 }
 
@@ -75,6 +80,7 @@ fn a_reader_that_ignores_trailing_bytes_is_detected() {
         (parts, Err(BackupFileError::TrailingData)) => (parts, Ok(())),
         right => right,
     };
+
     let plan = Plan { seed: 1, effort: Effort::Cases(200_000) };
     let failure = search(target(&examples(&whole)), plan, |input| check(input, &whole, wrong)).unwrap_err();
     assert!(failure.wrong.contains("bytes end with"), "{failure:?}");

@@ -30,6 +30,7 @@ pub(crate) fn kept(of_crate: &str) -> Vec<Vec<u8>> {
         }
     }
     assert!(!pieces.is_empty(), "no bytes in {}", folder.display());
+
     pieces.sort();
     pieces
 }

@@ -52,12 +52,14 @@ fn check_condition(text: &str, negate: fn(&str) -> String) -> Result<u64, String
         }
         Err(error) => return Err(format!("{text:?}: the position is outside the text: {error}")),
     };
+
     let derived = (Condition::parse(&negate(text)), Condition::parse(&format!("(NOT ({text})) IS NULL")));
     let results = match derived {
         (Ok(negated), Ok(is_null)) => [condition, negated, is_null].map(|condition| condition.is_true(&Typed)),
         (_, Err(error)) if error.problem.contains("nested") => return Ok(shape(error.problem)),
         other => return Err(format!("{text:?} is invalid in parentheses: {other:?}")),
     };
+
     match results.iter().filter(|result| **result).count() {
         1 => Ok(shape(results)),
         _ => Err(format!("{text:?} as TRUE, FALSE and NULL: {results:?}")),
@@ -77,6 +79,7 @@ fn check(input: &[u8], negate: fn(&str) -> String) -> Result<u64, String> {
             return Err(format!("{text:?} is truncated wrongly"));
         }
     }
+
     Ok(shape((
         check_condition(&text, negate)?,
         parse_name(&text).is_some(),

@@ -58,6 +58,7 @@ fn policy(choices: &mut Choices<'_>, number: usize) -> Option<Policy> {
     let resources = (0..choices.below(4)?).map(|_| text(choices)).collect::<Option<_>>()?;
     let client_id = maybe(choices)?;
     let username = maybe(choices)?;
+
     let address = usize::from(choices.below(12)?);
     let ip = ADDRESSES.get(address).map(|text| (*text).to_owned());
     let qos = (0..=choices.below(3)?).map(|_| choices.below(4)).collect::<Option<_>>()?;
@@ -74,6 +75,7 @@ fn check(input: &[u8], decide: Decide) -> Result<u64, String> {
     let client_id = maybe(&mut choices).flatten();
     let username = text(&mut choices).unwrap_or_default();
     let resource = text(&mut choices).unwrap_or_default();
+
     // As it is asked: by then a topic is valid.
     let valid = match action {
         Action::Connect => true,
@@ -83,6 +85,7 @@ fn check(input: &[u8], decide: Decide) -> Result<u64, String> {
     if !valid {
         return Ok(0);
     }
+
     let last = choices.byte().unwrap_or(1);
     let request = AccessRequest {
         action,
@@ -97,16 +100,19 @@ fn check(input: &[u8], decide: Decide) -> Result<u64, String> {
         credential_rules: None,
         certificate: None,
     };
+
     let all = CompiledPolicies::new(&policies, Effect::Deny);
     let together = decide(&all, &request);
     let alone: Vec<_> =
         policies.iter().map(|policy| CompiledPolicies::new(std::slice::from_ref(policy), Effect::Deny)).collect();
     let first = alone.iter().map(|one| one.decide(&request)).find(|decision| decision.rule.is_some());
     let (allowed, rule) = first.map_or_else(|| (together.allowed, None), |one| (one.allowed, one.rule));
+
     // Where none decides, the default effect counts, or the built-in policy where there is none at all.
     if !policies.is_empty() && (together.allowed, together.rule) != (first.is_some() && allowed, rule) {
         return Err(format!("{policies:?} decide {request:?} as {together:?}; one after the other: {first:?}"));
     }
+
     Ok(shape((
         action as u8,
         together.allowed,

@@ -77,10 +77,12 @@ fn check_commands(mut input: &[u8]) -> Result<u64, String> {
         let outcomes = partition.apply(index, command);
         applied.push(outcomes.iter().map(Vec::len).sum::<usize>());
         rollcall_presence::invariants::check(&partition).map_err(|violation| format!("{violation:?} at {index:?}"))?;
+
         if input.is_empty() || applied.len() == 16 {
             break;
         }
     }
+
     Ok(shape((applied, same::<PartitionState>(&to_stdvec(&partition).map_err(|error| error.to_string())?)?)))
 }
 
@@ -100,13 +102,16 @@ fn check_changes(mut input: &[u8]) -> Result<u64, String> {
         let index = LogIndex(applied.len() as u64 + 1);
         let outcome = state.apply(index, command);
         applied.push(to_stdvec(&outcome).map_err(|error| error.to_string())?.first().copied());
+
         if let Some(violation) = watch.check(&state).first() {
             return Err(format!("{violation:?} at {index:?}"));
         }
+
         if input.is_empty() || applied.len() == 16 {
             break;
         }
     }
+
     Ok(shape(applied))
 }
 

@@ -37,6 +37,7 @@ fn check(input: &[u8], broken: Broken, seen: &mut BTreeSet<&'static str>) -> Res
             Err(wrong) => return Err(format!("{wrong}; {world:?}")),
         }
     }
+
     seen.extend(world.seen());
     Ok(shape(world.seen()))
 }
@@ -65,6 +66,7 @@ fn generated_sequences_cover_the_rare_steps() {
     let plan = Plan { seed: 1, effort: Effort::Cases(20_000) };
     let mut seen = BTreeSet::new();
     search(target(&examples()), plan, |input| check(input, Broken::Nothing, &mut seen)).unwrap();
+
     for rare in [
         "DUP",
         "PUBREL again",

@@ -100,21 +100,25 @@ fn conditions() -> Sql {
             1 => fill("NOT {}", &[&truth]),
             1 => condition.clone(),
         ];
+
         let next_number = prop_oneof![
             6 => number.clone(),
             1 => fill("ABS({})", &[&number]),
             1 => fill("LENGTH({})", &[&text]),
             1 => selections(&number, &text, &condition),
         ];
+
         let next_text = prop_oneof![
             6 => text.clone(),
             2 => fill("{}({})", &[&one_of(&["UPPER", "lower"]), &text]),
             1 => selections(&text, &number, &condition),
         ];
+
         number = next_number.boxed();
         text = next_text.boxed();
         condition = next_condition.boxed();
     }
+
     condition
 }
 
@@ -138,8 +142,10 @@ fn sqlite_is_available() -> bool {
     if Command::new("python3").args(["-c", "import sqlite3"]).output().is_ok_and(|output| output.status.success()) {
         return true;
     }
+
     let need = "the comparison with SQLite: needs python3 with its sqlite3 module";
     assert!(std::env::var_os("ROLLCALL_SCENARIOS_ALL").is_none(), "{need}, and ROLLCALL_SCENARIOS_ALL is set");
+
     // Unlike the printing macros, the handle is not captured by the test runner.
     drop(writeln!(std::io::stderr(), "\n*** LEFT OUT: {need} ***\n"));
     false
@@ -153,8 +159,10 @@ fn run_in_sqlite(cases: &[(String, Row)]) -> String {
     let mut python =
         Command::new("python3").args(["-c", SCRIPT]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     python.stdin.take().unwrap().write_all(queries.as_bytes()).unwrap();
+
     let output = python.wait_with_output().unwrap();
     assert!(output.status.success(), "SQLite rejected a query");
+
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -163,17 +171,20 @@ fn random_conditions_over_typed_values_agree_with_sqlite() {
     if !sqlite_is_available() {
         return;
     }
+
     let mut runner = TestRunner::default();
     let strategy = (conditions(), [NUMBERS, TEXTS, TRUTHS].map(one_of).prop_map(Row));
     let cases: Vec<_> = (0..CASES).map(|_| strategy.new_tree(&mut runner).unwrap().current()).collect();
     let output = run_in_sqlite(&cases);
     assert_eq!(output.lines().count(), CASES);
+
     for ((condition, row), expected) in cases.iter().zip(output.lines()) {
         let is_true =
             |text: &str| Condition::parse(text).unwrap_or_else(|error| panic!("{text}: {error}")).is_true(row);
         let result = (is_true(condition), is_true(&format!("NOT ({condition})")));
         assert_eq!(result, (expected == "1", expected == "0"), "{condition} with {row:?} is {expected} in SQLite");
     }
+
     for outcome in ["1", "0", "None"] {
         let count = output.lines().filter(|line| *line == outcome).count();
         assert!(count > CASES / 6, "only {count} conditions are {outcome}");

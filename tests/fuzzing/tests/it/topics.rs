@@ -29,6 +29,7 @@ fn is_filter(text: &str) -> bool {
             level => !level.contains(['#', '+']),
         })
     };
+
     let fits = !text.is_empty() && !text.contains('\0');
     match text.strip_prefix("$share/") {
         None => fits && plain(text),
@@ -60,21 +61,26 @@ fn check(input: &[u8], is_filter: impl Fn(&str) -> bool) -> Result<u64, String> 
     if as_filter.is_ok() != is_filter(filter) {
         return Err(format!("{filter:?} as a filter: {as_filter:?}"));
     }
+
     if as_name.is_ok() != is_name(topic) {
         return Err(format!("{topic:?} as a name: {as_name:?}"));
     }
+
     let mut hit = false;
     if as_filter.is_ok() && as_name.is_ok() && !filter.starts_with("$share/") {
         let mut table = SubscriptionTable::new();
         table.add(1, filter, 2);
         table.for_each_match(topic, |_, _| hit = true);
+
         if hit != filter_matches(filter, topic) {
             return Err(format!("{filter:?} and {topic:?}: the table says {hit}"));
         }
+
         if !table.remove(&1, filter) || !table.is_empty() {
             return Err(format!("{filter:?} cannot be taken back"));
         }
     }
+
     Ok(shape((as_filter.map_err(|error| error.to_string()), as_name.map_err(|error| error.to_string()), hit)))
 }
 

@@ -43,12 +43,14 @@ pub fn campaign(first: u64, seeds: u64, run_seed: impl Fn(u64) -> Summary + Sync
                     if seed >= first.saturating_add(seeds) || full {
                         return;
                     }
+
                     let result = run_seed(seed);
                     summary.lock().unwrap().add(result);
                 }
             });
         }
     });
+
     let mut summary = summary.into_inner().unwrap();
     summary.took = began.elapsed();
     summary

@@ -168,6 +168,7 @@ impl Wire {
             Outgoing::UnsubAck(id, _) => self.complete(id, 0),
             Outgoing::PingResp | Outgoing::Auth(_) | Outgoing::Disconnect { .. } => {}
         }
+
         self.send_acknowledgements();
     }
 
@@ -220,6 +221,7 @@ impl Wire {
             Some(packet_id) => self.acknowledgements.push_back(Packet::PubAck(packet_id)),
             None => {}
         }
+
         let topic = delivery.message.topic.clone();
         let payload = String::from_utf8_lossy(&delivery.message.payload);
         self.received.push(Received {
@@ -263,6 +265,7 @@ impl Client {
             retain_as_published: false,
             retain_handling: RetainHandling::AtSubscribe,
         }];
+
         self.request(|packet_id| {
             Packet::Subscribe(Subscribe { packet_id, subscription_id: None, user: Vec::new(), filters })
         })
@@ -291,6 +294,7 @@ impl Client {
             self.send(packet(None));
             return Ack(Arc::new(OnceLock::from(0)));
         }
+
         self.request(|packet_id| packet(Some(packet_id)))
     }
 
@@ -299,6 +303,7 @@ impl Client {
         let session = self.0.lock().session.clone();
         let ack = Ack::default();
         session.lock().last_packet_id += 1;
+
         let packet_id = NonZeroU16::new(session.lock().last_packet_id).unwrap();
         let packet = build(packet_id);
         self.0.lock().awaited.insert(packet_id, (packet.clone(), ack.clone()));
@@ -319,9 +324,11 @@ impl Client {
                 Packet::PubRel(_) => {}
                 _ => continue,
             }
+
             self.0.lock().awaited.insert(packet_id, (packet.clone(), ack));
             self.send(packet);
         }
+
         payloads
     }
 

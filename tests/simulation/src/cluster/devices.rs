@@ -48,6 +48,7 @@ impl Devices {
     pub(super) fn step(&mut self, world: &World, plan: &Plan) {
         let now = world.elapsed();
         self.abandoned.retain(|(_, noticed)| now < *noticed);
+
         let mut all = std::mem::take(&mut self.all);
         for (client_id, state, until) in &mut all {
             let is_due = now >= *until;
@@ -70,12 +71,14 @@ impl Devices {
                 same => (same, *until),
             };
         }
+
         self.all = all;
     }
 
     /// A CONNECT with a session and a will as chance decides.
     pub(super) fn connect(&mut self, world: &World, node: u64, client_id: ClientId) -> Socket {
         self.sockets += 1;
+
         let chance = &mut self.chance;
         let [expiry_s, delay_s] = [(); 2].map(|()| u32::try_from(chance.between(0, WILL_S_MAX)).unwrap());
         let message = Message {
@@ -85,6 +88,7 @@ impl Devices {
             retain: false,
             properties: MessageProperties::default(),
         };
+
         let connect = rollcall_session::Connect {
             clean_start: chance.percent(40),
             keep_alive_s: 60,
@@ -93,6 +97,7 @@ impl Devices {
             will: chance.percent(50).then(|| Will { message, delay_s: chance.one_of(&[0, delay_s, delay_s]) }),
             ..Connect::clean(client_id.as_str()).0
         };
+
         Socket::open(world, &self.journal, node, self.sockets, Connect(connect))
     }
 

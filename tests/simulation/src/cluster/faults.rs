@@ -68,6 +68,7 @@ impl Faults {
         let others = world.others(node);
         let shorter = chance.between(1, 6);
         let other = chance.one_of(&others);
+
         let lasts = chance.between(50, CUT_MS_MAX / shorter);
         let down = chance.one_of(&[300, DOWN_MS_MAX]);
         let down = chance.between(1, down);
@@ -78,6 +79,7 @@ impl Faults {
             }
             Fault::CrashAll => {
                 world.crash_all();
+
                 let now = world.elapsed();
                 let nodes = others.into_iter();
                 self.repairs.extend(nodes.map(|node| {
@@ -111,12 +113,14 @@ impl Faults {
                 let lease_ms = u64::from(plan.lease_ms);
                 let late = Cut::Delays(chance.between(lease_ms / 10, lease_ms / 5));
                 others.iter().for_each(|other| world.cut_one_way(*other, node, late));
+
                 // A node that joins meanwhile is not cut off, because the repair does not know it.
                 let peers = others.clone();
                 let silence = move |world: &mut World| {
                     peers.into_iter().for_each(|other| world.cut_one_way(node, other, Cut::Drops))
                 };
                 self.repairs.push((world.elapsed() + lease_ms, Box::new(silence)));
+
                 (
                     2 * lease_ms + lasts,
                     Box::new(move |world| others.iter().for_each(|other| world.heal_between(node, *other))),
@@ -132,6 +136,7 @@ impl Faults {
                     late_per_mille: chance.below(300),
                     doubled_per_mille: chance.below(200),
                 });
+
                 (lasts / 2, Box::new(move |world| world.weather(usual)))
             }
             Fault::Election => {

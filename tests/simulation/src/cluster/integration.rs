@@ -28,6 +28,7 @@ pub(super) async fn run(member: Arc<Member>, catalog: Arc<ResourceCatalog>, sour
         proxies: Default::default(),
         source_limits,
     };
+
     let compiler = Arc::new(Compiler { replication: member.replication.clone(), catalog: catalog.clone() });
     let integration =
         Integration::new(config, member.replication.clone(), member.broker.clone(), &catalog, compiler.clone());

@@ -29,6 +29,7 @@ impl Peers {
         let mut changes = groups.cluster().replica().watch();
         let mut known = None;
         changes.mark_changed();
+
         while changes.changed().await.is_ok() {
             let current = {
                 let state = &groups.cluster().replica().read().state;
@@ -37,12 +38,15 @@ impl Peers {
                     let alive = state.is_alive(Owner { node, incarnation });
                     (node, MemberLiveness { last_incarnation: incarnation, alive })
                 });
+
                 let me = state.member(groups.me()).and_then(|me| me.live_incarnation());
                 state.formed_cluster().map(|_| (me, others.collect::<BTreeMap<_, _>>()))
             };
+
             if let Some((me, others)) = current.as_ref().filter(|_| current != known) {
                 self.forwarder.set_members(*me, others);
             }
+
             known = current;
         }
     }

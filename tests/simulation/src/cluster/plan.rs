@@ -156,6 +156,7 @@ impl Plan {
             (true, false) => PPM - RATE_ERROR_PPM,
             (false, _) => chance.between(PPM - RATE_ERROR_PPM, PPM + RATE_ERROR_PPM),
         });
+
         let clock_rates_ppm = rates.collect();
         let mut sometimes = |most| if chance.percent(50) { chance.between(0, most) } else { 0 };
         let weather = Weather {
@@ -164,6 +165,7 @@ impl Plan {
             doubled_per_mille: sometimes(100),
             ..Weather::FAIR
         };
+
         let wanted = chance.between(150, 800);
         let mut faults: Vec<Fault> = FAULTS.into_iter().filter(|_| chance.per_mille(wanted)).collect();
         if faults.is_empty() {

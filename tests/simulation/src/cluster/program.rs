@@ -31,6 +31,7 @@ const DRAIN_BUDGET: Duration = Duration::from_secs(2);
 pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, pause_ms: u32, broker: BrokerConfig) {
     let connections = Connections::default();
     let Some(replication) = boot.replication(&connections).await else { return };
+
     let lease_ms = changed_lease_ms.filter(|_| boot.number > 1).unwrap_or(boot.common.founding.lease_ms);
     let identity = boot.identity();
     let config = MemberConfig {
@@ -46,14 +47,17 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, pause_ms: u32
         stop_pacing_max: DRAIN_BUDGET,
         sys_interval: Duration::ZERO,
     };
+
     let gate = Arc::new(NodeLeaseGate::without_counter(config.lease, config.pause_ms));
     let groups = replication.groups().clone();
     let progress = Arc::<EventDeliveryProgress>::default();
+
     let inbox_routes = replication.inbox_routes().clone();
     let forwarder =
         Arc::new(Forwarder::new(boot.me, boot.links.clone(), broker.shared_strategy, Vec::new(), inbox_routes));
     replication.follow_inbox_routes(forwarder.routes());
     replication.filter_feeds(forwarder.clone(), gate.clone());
+
     let surroundings = Arc::new(Surroundings(boot.seat.policy.clone()));
     let catalog = Arc::<ResourceCatalog>::default();
     let source_limits = integration::source_limits(&broker);
@@ -77,22 +81,28 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, pause_ms: u32
             ..Extensions::default()
         },
     );
+
     let member = Member::new(config, replication.clone(), broker, gate, progress, surroundings);
     replication.follow_feeds(&[Arc::new(Witness(boot.me, boot.common.journal.clone())), member.feed_reader()]);
     boot.seat.member.get_or_init(|| member.clone());
     boot.seat.forwarder.get_or_init(|| forwarder.clone());
+
     let peers = Arc::new(Peers::new(member.clone(), forwarder.clone()));
     boot.seat.handler.get_or_init(|| peers.clone());
+
     let tasks = TaskTracker::new();
     let duties = CancellationToken::new();
     member.spawn_background_tasks(&tasks, &duties);
     tasks.spawn(peers.clone().follow_members());
+
     if boot.stores.spools.get().is_some() {
         tasks.spawn(integration::run(member.clone(), catalog, source_limits));
     }
+
     let stop = duties.clone();
     tasks.spawn(async move { forwarder.send_digests_periodically(ROUTE_DIGEST_INTERVAL, stop).await });
     boot.found(&replication).await;
+
     let serving = ServingLoop { member: &member, others: &*peers, leaving: &watch::Sender::new(false) };
     serving.run(&mut &*boot.seat, boot.seat.stop.clone()).await.unwrap();
     duties.cancel();

@@ -107,6 +107,7 @@ pub fn scale_in(plan: Plan) -> Outcome {
 
 fn run_script(plan: Plan, mutant: Option<Mutant>, script: fn(&mut Run) -> Verdict) -> Outcome {
     SIMULATED.set(mutant);
+
     let journal = Journal::kept();
     let changed_lease_ms = plan.changed_lease_ms;
     let broker = BrokerConfig { client_takeovers_per_minute: 0, ..BrokerConfig::default() };
@@ -115,8 +116,10 @@ fn run_script(plan: Plan, mutant: Option<Mutant>, script: fn(&mut Run) -> Verdic
         let pause_ms = planned.pause_ms(&boot);
         Box::pin(program::run(boot, changed_lease_ms, pause_ms, broker.clone())) as _
     };
+
     let mut world = World::running(&plan.setting(), journal.clone(), Arc::new(program));
     world.nodes.values_mut().zip(&plan.clock_rates_ppm).for_each(|(node, rate)| node.rate_ppm = *rate);
+
     let devices = Devices::new(&plan, journal.clone());
     let judge = Judge::new(plan.partitions, journal);
     let chance = Chance::new(plan.seed, &[7]);
@@ -132,6 +135,7 @@ fn run_script(plan: Plan, mutant: Option<Mutant>, script: fn(&mut Run) -> Verdic
         dead: None,
         asked: Vec::new(),
     };
+
     let failure = script(&mut run).err();
     let Run { plan, world, judge, subscribers, .. } = run;
     let figures = Figures { messages: subscribers.acknowledged(), ..judge.figures() };
@@ -177,6 +181,7 @@ impl Run {
     fn phases(&mut self) -> Verdict {
         self.all_serve()?;
         self.world.weather(self.plan.weather);
+
         let mut faults = Faults::new(&self.world);
         for _ in 0..self.plan.faults_ms {
             if let Some(fault) = faults.step(&mut self.world, &self.plan) {
@@ -184,6 +189,7 @@ impl Run {
             }
             self.step()?;
         }
+
         self.judge.note(&self.world, "everything is mended");
         faults.mend(&mut self.world);
         self.pass(TRIES_END_MS.max(self.world.network.ms_until_batches_arrive()))?;
@@ -205,6 +211,7 @@ impl Run {
         self.all_serve()?;
         self.world.weather(self.plan.weather);
         self.phase = Phase::Rolling;
+
         for node in 1..=self.plan.nodes {
             self.pass(WHOLE_MS)?;
             self.judge.note(&self.world, &format!("node {node} is stopped"));
@@ -213,17 +220,20 @@ impl Run {
             self.within(SERVES_WITHIN_MS, |run| {
                 served(!run.world.runs(node), || format!("node {node} does not exit"))
             })?;
+
             self.judge.note(&self.world, &format!("node {node} has exited"));
             self.pass(WHOLE_MS)?;
             self.world.start(node);
             self.all_serve()?;
         }
+
         Ok(())
     }
 
     fn scale_in(&mut self) -> Verdict {
         self.messages_pile_up()?;
         self.world.crash(1);
+
         let last = self.plan.nodes;
         for node in (1..last).map(NodeId) {
             self.world.on(last, |at| async move {
@@ -235,6 +245,7 @@ impl Run {
             })?;
             self.world.crash(node.0);
         }
+
         self.messages_arrive()
     }
 
@@ -257,6 +268,7 @@ impl Run {
         let node = self.chance.between(1, self.plan.nodes);
         let leads = self.world.leader_of(GroupId::CLUSTER).is_none_or(|leader| leader == node);
         let within_ms = self.plan.longest_lease_ms() + DEAD_WITHIN_MS + if leads { ELECTION_WITHIN_MS } else { 0 };
+
         self.judge.note(&self.world, &format!("node {node} dies for good"));
         self.world.crash(node);
         self.dead = Some(NodeId(node));
@@ -277,12 +289,15 @@ impl Run {
                 self.ask(node, client_id);
             }
         }
+
         self.subscribers.step(&self.world, &self.plan, self.phase != Phase::Quiet);
         self.world.tick();
         self.judge.step(&self.world)?;
+
         if self.world.elapsed().is_multiple_of(LOOK_MS) {
             self.world.look();
         }
+
         for (query, phase, pending) in std::mem::take(&mut self.asked) {
             match pending.outcome() {
                 None if phase == Phase::Rolling && self.world.elapsed() > query.at_ms + HANDED_OVER_WITHIN_MS => {
@@ -293,6 +308,7 @@ impl Run {
                 Some(refusal) => served(phase == Phase::Unsettled, || format!("{query:?} ends with {refusal:?}"))?,
             }
         }
+
         Ok(())
     }
 
@@ -345,11 +361,13 @@ impl Run {
             self.within(ANSWER_WITHIN_MS, |_| served(socket.has_connack(), || format!("node {node} lets nobody in")))?;
             self.ask_everywhere(&probe)?;
             socket.disconnect(0);
+
             self.within(ANSWER_WITHIN_MS, |run| {
                 served(!run.judge.is_online(&probe), || format!("node {node} releases nobody"))
             })?;
             self.ask_everywhere(&probe)?;
         }
+
         Ok(())
     }
 }

@@ -56,10 +56,12 @@ impl Subscribers {
             if !connects && !publishes {
                 continue;
             }
+
             let node = &world.nodes[&NodeId(self.chance.between(1, plan.nodes))];
             let member = node.member().filter(|_| node.serves());
             let Some(member) = member.cloned() else { continue };
             self.serial += 1;
+
             let session = Arc::clone(session);
             let serial = self.serial;
             node.spawn(async move {
@@ -100,6 +102,7 @@ impl Session {
             retain: false,
             properties: MessageProperties::default(),
         });
+
         let publish =
             Publish { message, publisher: None, id: 0, to: Recipients { plain: true, ..Recipients::default() } };
         if log.propose(self.group, incarnation, Operation::Publish(publish)).await.is_ok() {
@@ -120,25 +123,30 @@ impl Session {
             expiry_s: EXPIRY_S,
             expects_import: false,
         };
+
         let Ok(Outcome::Attached(inbox)) = propose(Operation::Attach(Box::new(attach))).await else { return None };
         let attachment = inbox.attachment;
+
         if !was_subscribed {
             let outcome = propose(Operation::Subscribe(attachment, vec![subscription()])).await.ok()?;
             self.subscribed.fetch_or(matches!(outcome, Outcome::Subscribed(_)), Ordering::SeqCst);
         } else if !inbox.resumed {
             self.messages.lock().session_lost();
         }
+
         let ask = InboxReadRequest {
             reader: Reader::Connection(attachment),
             from: inbox.first,
             max_messages: 1000,
             max_bytes: 1 << 20,
         };
+
         let page = log.read(self.group, inbox.index, vec![ask]).await.ok()?.pop()??;
         for item in page.items {
             let serial = u64::from_be_bytes(item.message?.payload[..].try_into().unwrap());
             self.messages.lock().received(item.number, serial);
         }
+
         let (finished, received, released) = Default::default();
         let progress = Progress { attachment, finished_below: page.next, finished, received, released };
         propose(Operation::Detach { progress, sent_below: page.next, expiry_s: EXPIRY_S }).await.ok().map(drop)

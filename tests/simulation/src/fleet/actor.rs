@@ -95,10 +95,12 @@ impl Actor {
         if !self.is_accepted && client.has_connack() {
             return self.handle_connack(&client, context);
         }
+
         let session = self.session.filter(|_| self.is_accepted);
         if let Some(session) = session {
             self.read(&client, session, context)?;
         }
+
         if client.is_closed() {
             self.note(context, "is closed");
             self.drop_connection(context, RECONNECT_DELAY_MS);
@@ -110,6 +112,7 @@ impl Actor {
                 self.leave(&client, session, context);
             }
         }
+
         Ok(())
     }
 
@@ -117,30 +120,36 @@ impl Actor {
         let id = &self.role.client_id;
         let sessions = self.role.sessions;
         let chance = &mut context.chance;
+
         if self.session.is_none() {
             self.is_persistent =
                 sessions == Sessions::Persistent || (sessions == Sessions::Mixed && chance.percent(50));
             let needs_acknowledgements = self.is_persistent || self.role.filter.starts_with(SHARE_PREFIX);
             self.qos = chance.one_of(&ANY_QOS[usize::from(needs_acknowledgements)..]);
         }
+
         let mut connect = if self.is_persistent { Connect::persistent(id) } else { Connect::clean(id) };
         connect.0.clean_start = self.session.is_none() && sessions != Sessions::Persistent;
         let features = context.plan.features;
+
         // MQTT 3 cannot replace a session with a persistent one.
         let needs_mqtt_5 = self.is_persistent && connect.0.clean_start;
         if features.mqtt_3_percent > 0 && !needs_mqtt_5 && chance.percent(features.mqtt_3_percent) {
             connect.0.protocol = Protocol::V311;
         }
+
         let node = chance.between(1, context.world.last_node());
         let will = format!("will{}", context.sockets);
         let will_qos = chance.one_of(&ANY_QOS);
         let mut line =
             format!("connects to node {node} with {:?}, persistent: {}", connect.0.protocol, self.is_persistent);
+
         if let Some(topic) = &self.role.status_topic {
             let with_will = if features.retained { Connect::retained_will } else { Connect::will };
             connect = with_will(connect, topic, &will, will_qos);
             line = format!("{line}, {will} at {will_qos:?}");
         }
+
         self.note(context, &line);
         self.connection = Some(context.connect(node, connect, self.state.clone()));
     }
@@ -151,8 +160,10 @@ impl Actor {
             &format!("has CONNACK, epoch {}, session present: {}", client.epoch(), client.session_present()),
         );
         self.is_accepted = true;
+
         let stay_ms_max = self.role.stay_ms_max.map(|max| max / context.chance.one_of(&[1, 1, 1, 100]));
         self.due_at_ms = stay_ms_max.map_or(u64::MAX, |max| context.world.elapsed() + context.chance.between(0, max));
+
         if self.session.is_some() && !client.session_present() {
             // A clean start that timed out may still be committed, and then ends a later session.
             if self.role.sessions == Sessions::Persistent {
@@ -160,25 +171,30 @@ impl Actor {
             }
             self.end_session(context);
         }
+
         if let Some(previous) = self.previous.replace(client.clone()) {
             for payload in client.resend_from(&previous) {
                 self.note(context, &format!("resends {payload}"));
                 context.ledger.record_resent(&payload);
             }
         }
+
         let Role { client_id, filter, status_topic, .. } = &self.role;
         let begin = || context.ledger.begin_session(client_id, filter, self.qos, self.is_persistent);
         let session = *self.session.get_or_insert_with(begin);
+
         // A SUBSCRIBE delays the packets behind it and a publish may wait for a will, so both orders matter.
         let publishes_first = context.chance.percent(50);
         let qos = context.chance.one_of(&ANY_QOS);
         if let Some(topic) = status_topic.as_ref().filter(|_| publishes_first) {
             self.publish(client, topic, qos, context);
         }
+
         self.suback = (!context.ledger.is_subscribed(session)).then(|| client.subscribe(filter, self.qos));
         if let Some(topic) = status_topic.as_ref().filter(|_| !publishes_first) {
             self.publish(client, topic, qos, context);
         }
+
         Ok(())
     }
 
@@ -187,6 +203,7 @@ impl Actor {
             self.note(context, &format!("has SUBACK {:?} for {}", suback.code(), self.role.filter));
             context.ledger.set_subscribed(session, suback.is_acked());
         }
+
         for message in client.take_received() {
             let Some(name) = name_of(&message) else { continue };
             self.note(
@@ -195,6 +212,7 @@ impl Actor {
             );
             context.ledger.receive(session, &name, &message)?;
         }
+
         Ok(())
     }
 
@@ -215,6 +233,7 @@ impl Actor {
         let is_status = self.role.status_topic.as_deref() == Some(topic);
         let retain = context.plan.features.retained && (is_status || context.chance.percent(RETAINED_COMMANDS_PERCENT));
         self.note(context, &format!("publishes {payload} to {topic} at {qos:?}, retain: {retain}"));
+
         let ack =
             if retain { client.publish_retained(topic, &payload, qos) } else { client.publish(topic, &payload, qos) };
         context.ledger.record(payload, origin, topic, qos, Some(ack)).retain = retain;
@@ -227,9 +246,11 @@ impl Actor {
         if !is_complete && !self.is_persistent {
             return;
         }
+
         if is_complete && self.role.sessions == Sessions::Mixed && context.chance.percent(50) {
             self.end_session(context);
         }
+
         client.stop_reading();
         match context.chance.below(4) {
             0 => client.disconnect(),
@@ -237,6 +258,7 @@ impl Actor {
             // The next connection is a takeover.
             _ => {}
         }
+
         self.note(context, "leaves");
         let offline_ms_max = context.chance.one_of(&[0, 20, context.plan.idle_ms_max]);
         let offline_ms = context.chance.between(0, offline_ms_max);
@@ -247,9 +269,11 @@ impl Actor {
         if let Some(session) = self.session {
             context.ledger.record_disconnect(session);
         }
+
         self.connection = None;
         self.is_accepted = false;
         self.due_at_ms = context.world.elapsed() + offline_ms;
+
         if !self.is_persistent {
             self.end_session(context);
         }

@@ -70,6 +70,7 @@ fn a_subscriber_must_get_the_current_retained_message() {
         let mut history = History::default();
         history.publish("old", 1);
         history.publish("new", 1);
+
         let session = history.subscribe(TOPIC, false);
         history.receive(session, value, true);
         assert_eq!(history.violation(retained::check_arrivals), is_stale.then_some(retained::IS_CURRENT));
@@ -83,8 +84,10 @@ fn the_store_must_hold_a_will_until_the_next_connection_replaces_it() {
     let mut history = History::default();
     history.publish("online", 1);
     assert!(retained::check_store(&history.ledger, &[]).is_err());
+
     history.will("offline", 1);
     assert!(accepts(&history, "offline") && !accepts(&history, "online"));
+
     history.publish("back", 2);
     assert!(accepts(&history, "back") && !accepts(&history, "offline"));
 }
@@ -129,9 +132,11 @@ fn qos_2_may_reach_two_members_only_if_they_are_clean_and_a_node_fails() {
         let members = [SHARE; 2].map(|share| history.subscribe(share, is_persistent));
         history.publish("job", 1);
         history.receive(members[0], "job", false);
+
         if node_fails {
             history.fence_replica();
         }
+
         history.receive(members[1], "job", false);
         assert_eq!(history.violation(shares::check_arrivals), is_wrong.then_some(shares::ARRIVES_ONCE));
     }
@@ -142,6 +147,7 @@ fn a_clean_member_must_get_its_messages_in_order() {
     for overtaken in ["offline", "first"] {
         let mut history = History::default();
         let member = history.subscribe(SHARE, false);
+
         history.will("offline", 1);
         history.publish("first", 2);
         history.publish("second", 2);

@@ -98,9 +98,11 @@ impl Ledger {
         for message in self.messages.iter_mut().filter(|one| one.acknowledged_at.is_none() && one.is_acknowledged()) {
             message.acknowledged_at = Some(now);
         }
+
         if !self.alive.is_subset(&alive) {
             self.failures.push(now);
         }
+
         self.now = now;
         self.alive = alive;
     }
@@ -121,6 +123,7 @@ impl Ledger {
             latest,
             timeline: Timeline { began_at: self.now, ..Timeline::default() },
         });
+
         self.sessions.len() - 1
     }
 
@@ -155,6 +158,7 @@ impl Ledger {
         for session in self.sessions.iter_mut().filter(|s| s.is_subscribed && !s.is_shared() && s.matches(topic)) {
             session.missing.insert(number);
         }
+
         self.by_name.insert(name.clone(), number);
         self.messages.push(Published {
             name,
@@ -170,6 +174,7 @@ impl Ledger {
             publisher: None,
             replicas: Vec::new(),
         });
+
         &mut self.messages[number]
     }
 
@@ -188,26 +193,31 @@ impl Ledger {
         if matches!(entry.transition, Transition::Connected) {
             self.epochs.insert(entry.client_id.as_str().to_owned(), entry.epoch);
         }
+
         if matches!(entry.transition, Transition::Alert(_)) {
             return;
         }
+
         if let Transition::WillReissued(will) = &entry.transition {
             let number = self.by_name[&*String::from_utf8_lossy(&will.message.payload)];
             self.messages[number].is_reissued = true;
             self.messages[number].replicas = replicas;
             return;
         }
+
         let Transition::WillDue(will) = &entry.transition else {
             let name = format!("event {partition}/{}/{}", entry.position.index.0, entry.position.ordinal);
             self.record(name, Origin::Feed(partition), EVENT_TOPIC, QoS::AtLeastOnce, None);
             return;
         };
+
         let client_id = entry.client_id.as_str().to_owned();
         let message = &will.message;
         let name = String::from_utf8_lossy(&message.payload).into_owned();
         let recorded =
             self.record(name, Origin::Will(client_id.clone(), entry.epoch), &message.topic, message.qos, None);
         let takeover = next.filter(|next| next.triggered_will(entry));
+
         recorded.retain = message.retain;
         recorded.replicas = replicas;
         recorded.publisher = takeover.map(|next| Origin::Connection(client_id, next.epoch));
@@ -222,11 +232,13 @@ impl Ledger {
         if !session.matches(&message.topic) {
             return Err(("only_subscribers_receive", format!("{client_id} receives {name} on {}", message.topic)));
         }
+
         session.timeline.arrivals.push(Arrival { number, at: self.now, delivery: delivery.clone() });
         if delivery.retain || session.is_shared() {
             self.deliveries += 1;
             return Ok(());
         }
+
         session.missing.remove(&number);
         if !session.received.insert(number) {
             let is_redelivery = session.is_persistent && delivery.qos == QoS::AtLeastOnce && delivery.dup;
@@ -234,19 +246,23 @@ impl Ledger {
             if is_redelivery || (message.is_resent && !is_exactly_once) {
                 return Ok(());
             }
+
             // The second copy of a reissued will must precede the next connection's messages too.
             if !message.is_reissued || !session.repeated.insert(number) {
                 return Err(("message_arrives_once", format!("{client_id} receives {name} again: {delivery:?}")));
             }
         }
+
         self.deliveries += 1;
         let mut latest = session.latest.values().map(|number| &self.messages[*number]);
         if let Some(Published { name: earlier, .. }) = latest.find(|earlier| message.is_will_before(earlier)) {
             return Err(("will_precedes_next_connection", format!("{client_id} receives {name} after {earlier}")));
         }
+
         if message.is_resent {
             return Ok(());
         }
+
         match session.latest.insert(message.sequence(), number) {
             Some(later) if later > number => Err((
                 "messages_keep_their_order",
@@ -261,6 +277,7 @@ impl Ledger {
         if session.is_persistent && message.qos.min(session.qos) == QoS::AtMostOnce {
             return false;
         }
+
         match (&message.ack, &message.publisher) {
             (Some(_), _) => message.is_acknowledged(),
             // A QoS 0 will is lost if the new connection's node dies before it has published it.
@@ -295,6 +312,7 @@ impl Ledger {
                 }
             }
         }
+
         (0..self.sessions.len()).try_for_each(|session| self.check_complete(session))
     }
 }

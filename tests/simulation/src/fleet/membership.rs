@@ -38,6 +38,7 @@ impl Membership {
             1 => vec![leave],
             _ => vec![join, leave],
         };
+
         let pending =
             changes.into_iter().map(|change| (world.elapsed() + chance.below(plan.faults_ms), change)).collect();
         Membership { chance, replicas: plan.replicas.into(), pending }
@@ -69,6 +70,7 @@ impl Membership {
                 ClusterChange::Leave { node }
             }
         };
+
         judge.note(world, &format!("membership: {change:?} is proposed"));
         world.on(self.chance.between(1, world.last_node()), |replication| async move {
             replication.cluster().propose_change(&proposal, ms(PROPOSAL_INTERVAL_MS)).await
@@ -80,12 +82,14 @@ impl Membership {
         if let Some((_, change)) = self.pending.first() {
             return Err((COMPLETES, format!("{change:?} does not complete")));
         }
+
         for (partition, replicas) in cluster.placement() {
             let on_members = replicas.iter().filter(|node| cluster.member(**node).is_some()).count();
             if on_members != self.replicas || cluster.moving().contains_key(partition) {
                 return Err((COMPLETES, format!("partition {partition} does not settle on {replicas:?}")));
             }
         }
+
         Ok(())
     }
 }
@@ -100,6 +104,7 @@ impl Change {
             }
             _ => return false,
         }
+
         true
     }
 }

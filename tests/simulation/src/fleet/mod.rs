@@ -51,6 +51,7 @@ const IDLE_RECONNECT_INTERVAL_MS: u64 = 500;
 #[must_use]
 pub fn run_fleet(plan: Plan, mutant: Option<Mutant>) -> Outcome {
     SIMULATED.set(mutant);
+
     let mut fleet = Fleet { context: Context::start(plan), actors: Vec::new(), idle: Vec::new(), membership: None };
     let failure = fleet.run().err();
     let Context { plan, world, judge, ledger, sockets, .. } = fleet.context;
@@ -83,12 +84,14 @@ impl Context {
     fn start(plan: Plan) -> Self {
         let journal = Journal::kept();
         let Plan { seed, changed_lease_ms, switched_off_percent, .. } = plan.clone();
+
         // No queue overflows, so every missing message is a loss.
         let broker = BrokerConfig {
             client_takeovers_per_minute: 0,
             client_queue_messages: usize::MAX,
             ..BrokerConfig::default()
         };
+
         let planned = plan.clone();
         let program = move |mut boot: Boot| {
             let mut chance = Chance::new(seed, &[10, boot.me.0, boot.number]);
@@ -97,8 +100,10 @@ impl Context {
             let pause_ms = planned.pause_ms(&boot);
             Box::pin(program::run(boot, changed_lease_ms, pause_ms, broker.clone())) as _
         };
+
         let mut world = World::running(&plan.setting(), journal.clone(), Arc::new(program));
         world.nodes.values_mut().zip(&plan.clock_rates_ppm).for_each(|(node, rate)| node.rate_ppm = *rate);
+
         let judge = Judge::new(plan.partitions, journal);
         let chance = Chance::new(seed, &[11]);
         let (ledger, recorded) = Default::default();
@@ -127,15 +132,19 @@ impl Context {
     fn tick(&mut self) -> Verdict {
         self.world.tick();
         self.judge.step(&self.world)?;
+
         if self.world.elapsed().is_multiple_of(LOOK_MS) {
             self.world.look();
         }
+
         let cluster = self.judge.cluster();
         let alive = || cluster.alive_incarnations().map(|(node, incarnation)| Owner { node, incarnation });
         self.ledger.advance(self.world.elapsed(), alive().collect());
+
         if alive().any(|owner| !self.world.nodes[&owner.node].serves()) {
             self.ledger.failures.push(self.world.elapsed());
         }
+
         for partition in (0..self.plan.partitions).map(PartitionId) {
             let recorded = self.recorded.entry(partition).or_default();
             let mut entries = self.judge.events.after(partition, *recorded).peekable();
@@ -146,6 +155,7 @@ impl Context {
                 *recorded = entry.position;
             }
         }
+
         Ok(())
     }
 }
@@ -163,17 +173,22 @@ impl Fleet {
         self.settle(Fleet::check_ready)?;
         self.add_idle_clients();
         self.add_actors();
+
         let features = self.context.plan.features;
         if features.retained {
             self.add_retiring_devices();
         }
+
         if features.shared_subscriptions {
             self.add_share_members();
         }
+
         self.pass(HEALTHY_MS)?;
         self.context.world.weather(self.context.plan.weather);
+
         let Context { plan, world, judge, .. } = &self.context;
         self.membership = features.membership_changes.then(|| Membership::new(plan, world, judge.cluster()));
+
         let mut faults = Faults::new(&self.context.world);
         for _ in 0..self.context.plan.faults_ms {
             if let Some(fault) = faults.step(&mut self.context.world, &self.context.plan) {
@@ -181,11 +196,13 @@ impl Fleet {
             }
             self.pass(1)?;
         }
+
         self.context.note("all faults end");
         faults.mend(&mut self.context.world);
         self.settle(Fleet::check_ready)?;
         self.pass(HEALTHY_MS)?;
         self.context.is_quiet = true;
+
         self.settle(|fleet| {
             fleet.actors.iter().try_for_each(Actor::check_served)?;
             let ledger = &fleet.context.ledger;
@@ -193,6 +210,7 @@ impl Fleet {
             (0..ledger.sessions.len()).try_for_each(|session| retained::check_complete(ledger, session))?;
             shares::check_complete(ledger)
         })?;
+
         retained::check_arrivals(&self.context.ledger)?;
         shares::check_arrivals(&self.context.ledger)?;
         if features.retained { self.check_retained_store() } else { Ok(()) }
@@ -206,6 +224,7 @@ impl Fleet {
             let reader = self.context.connect(node, Connect::clean("reader"), Arc::default());
             reader.subscribe("#", QoS::AtMostOnce);
             self.pass(RETAINED_READ_MS)?;
+
             let verdict = retained::check_store(&self.context.ledger, &reader.payloads());
             if verdict.is_ok() || self.context.world.elapsed() >= deadline {
                 return verdict;
@@ -219,9 +238,11 @@ impl Fleet {
         for node in (1..=nodes).filter(|_| self.context.chance.percent(80)) {
             self.idle.extend(vec![(node, None); FOLDING_CLIENTS]);
         }
+
         if self.context.chance.percent(20) {
             return;
         }
+
         for partition in (0..partitions).map(PartitionId) {
             let ids = (0..u16::MAX).map(|number| format!("offline{number}"));
             for id in ids.filter(|id| partition_of(id, partitions) == partition).take(FOLDING_CLIENTS) {
@@ -246,6 +267,7 @@ impl Fleet {
                 retires_at_ms: None,
             }));
         }
+
         let monitor = self.context.plan.monitors_commands.then_some(ALL_COMMANDS);
         for (number, filter) in BACKEND_FILTERS.into_iter().chain(monitor).enumerate() {
             self.actors.push(Actor::new(Role {
@@ -305,12 +327,15 @@ impl Fleet {
             if self.context.world.elapsed().is_multiple_of(IDLE_RECONNECT_INTERVAL_MS) {
                 self.reconnect_idle_clients();
             }
+
             self.actors.iter_mut().try_for_each(|actor| actor.step(&mut self.context))?;
             self.context.tick()?;
+
             if let Some(membership) = &mut self.membership {
                 membership.step(&mut self.context.world, &mut self.context.judge);
             }
         }
+
         Ok(())
     }
 

@@ -34,6 +34,7 @@ pub(super) fn check_complete(ledger: &Ledger, session: usize) -> Verdict {
     if !session.is_subscribed || session.is_shared() {
         return Ok(());
     }
+
     for stored in acknowledged(ledger).filter(|stored| session.matches(&stored.topic)) {
         let has_arrived = session.timeline.arrivals.iter().any(|one| covers(&ledger.messages[one.number], stored));
         // A QoS 0 value bypasses the inbox, so it is lost with a connection.
@@ -43,6 +44,7 @@ pub(super) fn check_complete(ledger: &Ledger, session: usize) -> Verdict {
         }
         return Err((ARRIVES, format!("{} receives neither {} nor a later value", session.client_id, stored.name)));
     }
+
     Ok(())
 }
 
@@ -55,6 +57,7 @@ pub(super) fn check_arrivals(ledger: &Ledger) -> Verdict {
             check_will_order(ledger, session, arrival, &session.timeline.arrivals[..index])?;
         }
     }
+
     Ok(())
 }
 
@@ -64,6 +67,7 @@ fn check_value(ledger: &Ledger, session: &Session, value: &Published) -> Verdict
     if !value.retain || session.is_shared() {
         return Err((IS_CURRENT, format!("{client_id} must not receive {name} as a retained message")));
     }
+
     let mut before_subscribe =
         acknowledged(ledger).filter(|one| one.acknowledged_at <= Some(session.timeline.began_at));
     match before_subscribe.find(|new| replaces(new, value)) {
@@ -78,6 +82,7 @@ fn check_will_order(ledger: &Ledger, session: &Session, arrival: &Arrival, earli
     if arrival.delivery.dup && earlier.iter().any(|one| one.number == arrival.number) {
         return Ok(());
     }
+
     let earlier = earlier.iter().filter(|one| one.delivery.retain || arrival.delivery.retain);
     match earlier.map(|one| &ledger.messages[one.number]).find(|one| will.is_will_before(one)) {
         Some(next) => Err((WILL_ORDER, format!("{} receives {} after {}", session.client_id, will.name, next.name))),
@@ -91,11 +96,13 @@ pub(super) fn check_store(ledger: &Ledger, payloads: &[String]) -> Verdict {
     if let Some(lost) = acknowledged(ledger).find(|stored| !values.iter().any(|value| covers(value, stored))) {
         return Err((IS_CURRENT, format!("the store has neither {} nor a later value: {payloads:?}", lost.name)));
     }
+
     for will in ledger.messages.iter().filter(|message| message.retain) {
         let is_last = matches!(&will.origin, Origin::Will(id, epoch) if ledger.epochs.get(id) == Some(epoch));
         if let Some(old) = values.iter().find(|value| is_last && replaces(will, value)) {
             return Err((IS_CURRENT, format!("{} does not replace {}", will.name, old.name)));
         }
     }
+
     Ok(())
 }

@@ -41,6 +41,7 @@ pub(super) fn check_complete(ledger: &Ledger) -> Verdict {
             }
         }
     }
+
     Ok(())
 }
 
@@ -69,6 +70,7 @@ fn check_duplicates(ledger: &Ledger, members: &[&Session]) -> Verdict {
     for member in members {
         arrivals.extend(member.timeline.arrivals.iter().map(|arrival| (*member, arrival)));
     }
+
     arrivals.sort_by_key(|(_, arrival)| (arrival.number, arrival.at));
     for ((member, first), (other, second)) in arrivals.iter().zip(arrivals.iter().skip(1)) {
         if first.number == second.number && !may_repeat(ledger, member, first, second) {
@@ -76,6 +78,7 @@ fn check_duplicates(ledger: &Ledger, members: &[&Session]) -> Verdict {
             return Err((ARRIVES_ONCE, format!("{} and {} both receive {name}", member.client_id, other.client_id)));
         }
     }
+
     Ok(())
 }
 
@@ -97,10 +100,12 @@ fn check_order(ledger: &Ledger, member: &Session) -> Verdict {
     let arrivals = &member.timeline.arrivals;
     for (index, arrival) in arrivals.iter().enumerate() {
         let message = &ledger.messages[arrival.number];
+
         // The message may have moved here from the member on the failed node.
         if message.is_resent || has_node_failed_in_transit(ledger, arrival) {
             continue;
         }
+
         for earlier in &arrivals[..index] {
             let other = &ledger.messages[earlier.number];
             let is_same_sequence =
@@ -112,5 +117,6 @@ fn check_order(ledger: &Ledger, member: &Session) -> Verdict {
             }
         }
     }
+
     Ok(())
 }

@@ -68,6 +68,7 @@ fn applied_claims<'a>(
                 matches!(step, MaintenanceStep::Fence { node, up_to } if *node == owner.node && owner.incarnation <= *up_to)
             })
     };
+
     let mut last: BTreeMap<Owner, OperationNumber> = BTreeMap::new();
     let mut claims = Vec::new();
     for batch in command.batches.iter().filter(|batch| !dead(batch.owner)) {
@@ -76,6 +77,7 @@ fn applied_claims<'a>(
             if number != last.0 + 1 {
                 continue;
             }
+
             last.0 = number;
             if let Operation::Claim(details)
             | Operation::GuardedClaim(details)
@@ -95,6 +97,7 @@ fn applied_claims<'a>(
             }
         }
     }
+
     claims
 }
 
@@ -210,6 +213,7 @@ impl Facts {
                 Transition::WillDue(_) | Transition::WillReissued(_) | Transition::Alert(_) => {}
             }
         }
+
         // A record that was forgotten shows in no event.
         for ((_, client_id), all) in self.statuses.iter_mut().filter(|((of, _), _)| *of == change.partition) {
             let status = change.after.status(client_id.as_str());
@@ -264,6 +268,7 @@ impl Facts {
             ended,
             Some(DisconnectReason::Takeovered | DisconnectReason::Discarded | DisconnectReason::Kicked)
         );
+
         connection.open
             && world.has_lease(connection.owner)
             && (!by_others || connection.served.close_reason().is_none())

@@ -79,6 +79,7 @@ impl Judge {
             Event::FeedBegan(node, partition, at) => self.events.started(node, partition, at),
             Event::FeedRead(node, partition, entry) => self.events.read(node, partition, &entry)?,
         }
+
         Ok(())
     }
 
@@ -86,14 +87,17 @@ impl Judge {
         let index = entry.log_id.index;
         let known = self.facts.committed.entry(group).or_default();
         assert!(index <= *known, "{}: entry {index} of {group} is committed before {known}", world.place());
+
         if index < *known {
             return Ok(());
         }
+
         *known += 1;
         let EntryPayload::Normal(bytes) = &entry.payload else { return Ok(()) };
         if let Some(partition) = group.as_partition() {
             return self.partition_grew(world, partition, index, bytes.as_ref());
         }
+
         let command = ClusterState::decode_command(bytes.as_ref()).unwrap();
         let before = self.facts.cluster.clone();
         self.note(world, &format!("cluster {index}: {command}"));
@@ -107,8 +111,10 @@ impl Judge {
         let before = &self.facts.partitions[&partition];
         let mut after = before.clone();
         after.apply(LogIndex(index), command.clone());
+
         let change = Change::new(index, &command, before, &after);
         epochs_only_grow::of_step(before, &after)?;
+
         for event in &change.events {
             let what = match &event.transition {
                 Transition::Connected => "connected",
@@ -117,16 +123,19 @@ impl Judge {
                 Transition::WillReissued(_) => "will reissued",
                 Transition::Alert(_) => "alert",
             };
+
             let id = &event.client_id;
             let epoch = event.epoch;
             let owner = event.owner;
             self.note(world, &format!("partition {partition} {index}: {id}, epoch {epoch} of {owner}: {what}"));
         }
+
         one_owner_per_client::of_state(&after)?;
         claims_apply_once::of_connects(&mut self.connects, &change)?;
         events_follow_the_log::of_state(&after)?;
         will_fires_once::of_state(&after)?;
         no_false_offline::of_change(world, &self.facts, &change)?;
+
         will_fires_once::of_change(&mut self.wills, &change)?;
         self.events.grew(&change);
         self.facts.changed(&change);
@@ -143,6 +152,7 @@ impl Judge {
                 replicas_agree::of_replica(node.id, state, truth)?;
             }
         }
+
         Ok(())
     }
 

@@ -38,10 +38,12 @@ pub fn contradictions(operations: &[Operation], truth: &Truth) -> Vec<String> {
             Err(what) => found.push(format!("{what}: {operation:?}")),
         }
     }
+
     out_of_order(&placed, &mut found);
     for (partition, transitions) in truth {
         epochs_only_grow(*partition, transitions, &mut found);
     }
+
     found
 }
 
@@ -51,6 +53,7 @@ fn place(operation: &Operation, truth: &Truth) -> Result<Option<LogIndex>, Strin
         let all = truth.get(&operation.partition).into_iter().flatten();
         all.filter(|transition| transition.key == operation.key)
     };
+
     match &operation.outcome {
         Outcome::Unknown | Outcome::Refused(_) => Ok(None),
         Outcome::Claimed(epoch) => {
@@ -75,9 +78,11 @@ fn place(operation: &Operation, truth: &Truth) -> Result<Option<LogIndex>, Strin
                     online = false;
                 }
             }
+
             if (online, epoch) != (known.online, known.epoch) {
                 return Err(format!("an answer is not what the log says, which is online {online}, epoch {epoch:?}"));
             }
+
             Ok(Some(known.index))
         }
     }
@@ -89,10 +94,12 @@ fn out_of_order(placed: &[(&Operation, LogIndex)], found: &mut Vec<String>) {
     for (operation, index) in placed {
         by_partition.entry(operation.partition).or_default().push((operation, *index));
     }
+
     for mut begins in by_partition.into_values() {
         let mut ends: Vec<_> = begins.iter().filter_map(|(o, index)| Some((o.ended?, *index, *o))).collect();
         ends.sort_by_key(|(ended, ..)| *ended);
         begins.sort_by_key(|(operation, _)| operation.begun);
+
         let mut ends = ends.into_iter().peekable();
         let mut highest: Option<(LogIndex, &Operation)> = None;
         for (operation, index) in begins {
@@ -101,7 +108,9 @@ fn out_of_order(placed: &[(&Operation, LogIndex)], found: &mut Vec<String>) {
                     highest = Some((index, before));
                 }
             }
+
             let Some((highest, before)) = highest else { continue };
+
             // What was decided before, like the end of a displaced claim, a release only confirms.
             let late = match operation.outcome {
                 Outcome::Claimed(_) => index <= highest,
@@ -123,6 +132,7 @@ fn epochs_only_grow(partition: PartitionId, transitions: &[Transition], found: &
             if transition.epoch <= last {
                 found.push(format!("partition {partition}: epoch {} after {last}", transition.epoch));
             }
+
             last = transition.epoch;
             if let Some(other) = online.insert(&transition.key, transition.epoch) {
                 found.push(format!("{} is held under {other} and {}", transition.key, transition.epoch));

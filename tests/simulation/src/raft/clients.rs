@@ -106,16 +106,19 @@ impl Client {
                 sleep(PAUSE).await;
                 continue;
             }
+
             let key = format!("device-{}", chance.below(KEYS));
             if chance.percent(20) {
                 self.statuses((0..KEYS).map(|number| format!("device-{number}")).collect()).await;
                 continue;
             }
+
             if chance.percent(60) {
                 let _ = self.status(&key).await;
                 continue;
             }
             let Ok(granted) = self.claim(&key).await else { continue };
+
             let _ = self.status(&key).await;
             sleep(Duration::from_millis(chance.between(0, 60))).await;
             self.release(&key, granted.epoch).await;

@@ -32,21 +32,25 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(super) async fn run(boot: Boot, history: History, load: Arc<AtomicBool>) {
     let Some(replication) = boot.replication(&Connections::default()).await else { return };
     boot.seat.handler.get_or_init(|| Arc::new(Calls(Arc::clone(&replication))));
+
     if boot.me == NodeId(1) {
         // All vote: no controller runs that would make learners of the rest.
         let all = boot.common.founding.members.iter().map(|member| member.id).collect();
         let _made_before = replication.groups().cluster().handle().initialize(&all).await;
     }
+
     boot.found(&replication).await;
     let incarnation = register(&boot, &replication).await;
     replication.presence().start_serving(Owner { node: boot.me, incarnation });
     boot.seat.serves.store(true, Ordering::SeqCst);
+
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
         let client = Client { replication: Arc::clone(&replication), history: history.clone() };
         let chance = Chance::new(boot.common.seed, &[3, boot.me.0, boot.number, number]);
         clients.spawn(client.load(Arc::clone(&load), chance));
     }
+
     clients.join_all().await;
 }
 
@@ -60,6 +64,7 @@ async fn register(boot: &Boot, replication: &Replication) -> Incarnation {
             addresses: member.addresses.clone(),
             after,
         };
+
         match replication.cluster().propose_change(&change, PROPOSE_WITHIN).await {
             Ok(ClusterOutcome::Registered { incarnation }) => return incarnation,
             Ok(ClusterOutcome::Refused(ClusterRefusal::NotTheLast { last })) => after = last,

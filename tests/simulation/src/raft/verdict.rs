@@ -20,19 +20,24 @@ impl World {
         self.load(false);
         self.heal();
         self.weather(Weather::FAIR);
+
         for id in self.nodes.keys().map(|id| id.0).collect::<Vec<_>>() {
             let node = self.node(id);
             let faulty = node.disk.faults().syncs_fail;
             node.disk.set_faults(Faults::default());
+
             if faulty {
                 node.crash();
             }
+
             node.resume();
         }
+
         self.start_all();
         self.until("every node serves again", WITHIN, |world| world.nodes.values().all(Node::serves));
         self.run(500);
         self.until("all replicas stand at the same position", WITHIN, World::is_settled);
+
         // One question of each node about each client, so that the end of the history is judged, too.
         let keys: BTreeSet<String> = self.operations().into_iter().map(|operation| operation.key).collect();
         for node in self.nodes.keys().map(|id| id.0).collect::<Vec<_>>() {
@@ -40,6 +45,7 @@ impl World {
                 self.answered(node, key);
             }
         }
+
         self.until("all replicas stand at the same position", WITHIN, World::is_settled);
         let (truth, mut found) = self.truth();
         found.extend(contradictions(&self.operations(), &truth));
@@ -77,6 +83,7 @@ impl World {
             if replicas.any(|other| other.replica().read().state != first.state) {
                 found.push(format!("the replicas of partition {partition} differ"));
             }
+
             let entries = first.state.presence.feed().after(None, usize::MAX).unwrap();
             let transitions = entries.iter().filter_map(|entry| {
                 let began = match entry.transition {
@@ -86,6 +93,7 @@ impl World {
                         return None;
                     }
                 };
+
                 Some(Transition {
                     index: entry.position.index,
                     key: entry.client_id.as_str().to_owned(),
@@ -96,6 +104,7 @@ impl World {
             });
             truth.insert(partition, transitions.collect());
         }
+
         (truth, found)
     }
 }

@@ -59,9 +59,11 @@ impl Cluster {
             }
             Box::pin(program::run(boot, None, pause_ms, broker.clone())) as _
         };
+
         let world = World::running(&setting, Journal::default(), Arc::new(program));
         let mut cluster = Cluster { world, sessions: Mutex::default() };
         cluster.until("all nodes are ready", |cluster| (1..=nodes).all(|node| cluster.is_ready(node)));
+
         // A SUBACK shows that the node's streams are established, so that scripts start with complete route tables.
         for node in 1..=nodes {
             let probe = cluster.connect(node, Connect::clean("probe"));
@@ -69,6 +71,7 @@ impl Cluster {
             probe.disconnect();
             cluster.until("the probe is disconnected", |_| probe.is_closed());
         }
+
         cluster
     }
 
@@ -93,6 +96,7 @@ impl Cluster {
         if connect.0.clean_start {
             sessions.remove(&connect.0.client_id);
         }
+
         let session = sessions.entry(connect.0.client_id.clone()).or_default().clone();
         let client = Client::new(connect, session);
         transport::accept(self.node(node), &client, 1);
@@ -154,6 +158,7 @@ impl Cluster {
             }
             self.run(1);
         }
+
         Ok(())
     }
 
@@ -246,6 +251,7 @@ impl Cluster {
             member.replication.cluster().propose_change(&change, Duration::from_millis(STEP_TIMEOUT_MS)).await
         });
         assert!(matches!(outcome, Ok(ClusterOutcome::MemberAdded { node }) if node == id), "{outcome:?}");
+
         self.world.add_node(id);
         self.until("the new node is ready", |cluster| cluster.is_ready(node));
     }
@@ -258,12 +264,14 @@ impl Cluster {
         let content = kind.validate(body).unwrap();
         let groups = self.member(1).replication.groups().clone();
         self.until("the resource's format is in use", |_| groups.can_write_format(content.format_version()));
+
         let change = ClusterChange::Manage(Box::new(ManagedRequest {
             by: Actor { name: "script".to_owned(), source: String::new(), node: String::new() },
             request: self.now(),
             only_if: Condition::Always,
             change: ManagedChange::PutResource(Box::new(ResourcePut { key, content, count_max: kind.count_max })),
         }));
+
         let outcome = self.call(1, |member| async move {
             member.replication.cluster().propose_change(&change, Duration::from_millis(STEP_TIMEOUT_MS)).await
         });

@@ -66,6 +66,7 @@ impl Links {
             number
         };
         self.network.send(Packet { from: self.me, to, call: CallHeader { number, kind, group }, body });
+
         let answer = timeout(deadline, answer);
         let pending = self.pending.clone();
         Box::pin(async move {
@@ -73,12 +74,14 @@ impl Links {
                 Ok(Ok(answer)) => answer,
                 Ok(Err(_)) | Err(_) => Err(CallError::Unknown("no answer in time".to_owned())),
             };
+
             let mut pending = pending.lock();
             pending.waiting.remove(&(to, number));
             match answer {
                 Ok(_) | Err(CallError::Refused(_)) => pending.silent.remove(&to),
                 Err(_) => pending.silent.insert(to),
             };
+
             answer
         })
     }
@@ -105,18 +108,22 @@ impl Links {
                 },
                 Some(_) = work.join_next() => continue,
             };
+
             if let Body::Closed = body {
                 self.pending.lock().waiting.retain(|(to, _), _| *to != from);
                 continue;
             }
+
             if let Body::Answer(answer) = body {
                 self.answered(from, call.number, answer);
                 continue;
             }
+
             let Some(handler) = handler.get().cloned() else {
                 self.answer(from, call, Err("the node is starting".to_owned()));
                 continue;
             };
+
             let links = Arc::clone(&self);
             work.spawn(async move {
                 if let Some(answer) = handle(&*handler, from, call, body).await {
@@ -172,6 +179,7 @@ impl PeerLinks for Links {
             self.network.send(Packet { from: self.me, to, call: CallHeader { number: 0, kind, group }, body });
             return Ok(Bytes::new());
         }
+
         self.begin_call(to, kind, group, body, deadline).await
     }
 

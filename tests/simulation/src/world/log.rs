@@ -153,25 +153,31 @@ async fn write_all(disk: Disk, mut writes: mpsc::Receiver<Write>, failed: Arc<At
         while let Ok(more) = writes.try_recv() {
             taken.push(more);
         }
+
         if failed.load(Ordering::SeqCst) {
             taken.into_iter().for_each(|(_, _, done)| done.complete(true));
             continue;
         }
+
         let early = disk.faults().acknowledges_early;
         let (changes, done): (Vec<_>, Vec<_>) =
             taken.into_iter().map(|(group, change, done)| ((group, change), done)).unzip();
         let takes = disk.write(changes);
         let mut waiting = done;
+
         if early {
             waiting.drain(..).for_each(|done| done.complete(false));
         }
+
         syncs += 1;
         sync.store(syncs, Ordering::SeqCst);
         tokio::time::sleep(takes).await;
         sync.store(0, Ordering::SeqCst);
+
         if !disk.synced() {
             failed.store(true, Ordering::SeqCst);
         }
+
         let failed = failed.load(Ordering::SeqCst);
         waiting.into_iter().for_each(|done| done.complete(failed));
     }
@@ -196,6 +202,7 @@ impl MemoryLog {
         {
             entry.payload = EntryPayload::Blank;
         }
+
         let saved_term = Arc::new(AtomicU64::new(image.vote.map_or(0, |vote| vote.leader_id.term)));
         MemoryLog { group, view: Arc::new(Mutex::new(image)), saved_term, writer: writer.clone() }
     }
@@ -240,6 +247,7 @@ impl Archive for MemoryLog {
             EntryOrExcerpt::Entry(Entry { payload: EntryPayload::Normal(command), .. }) => command.0.len(),
             EntryOrExcerpt::Entry(_) => 0,
         };
+
         let view = self.view.lock();
         let end = view.purged.map_or(0, |purged| purged.index + 1);
         view.archive.range(from.min(end)..end).take(most).map(|(index, kept)| (*index, bytes(kept) as u64)).collect()
@@ -297,6 +305,7 @@ impl RaftLogStorage<TypeConfig> for MemoryLog {
                 self.writer.journal.note(Event::Committed(self.group, entry.clone()));
             }
         }
+
         self.change(Change::Committed(committed), Done::Nobody);
         Ok(())
     }

@@ -44,10 +44,12 @@ impl RaftStateMachine<TypeConfig> for Positions {
             if let Some(membership) = entry.get_membership() {
                 self.membership = StoredMembership::new(Some(entry.log_id()), membership);
             }
+
             if let Some(responder) = responder {
                 responder.send(Vec::new());
             }
         }
+
         Ok(())
     }
 

@@ -131,6 +131,7 @@ impl World {
             policies: Vec::new(),
             offline_record_keep_s: 604_800,
         };
+
         let config = GroupsConfig { entries_per_snapshot: setting.snapshot_every, ..setting.groups.clone() };
         let seed = setting.seed;
         let network = Network::new(setting.seed);
@@ -145,6 +146,7 @@ impl World {
             partitions: setting.partitions,
             seed,
         };
+
         world.start_all();
         world
     }
@@ -360,6 +362,7 @@ impl World {
             });
             leaders.next().map(|node| node.id.0)
         };
+
         self.until("a leader is elected", WITHIN, |world| leads(world).is_some());
         leads(self).unwrap()
     }

@@ -75,6 +75,7 @@ impl Packet {
     fn digest(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.from, self.to).hash(&mut hasher);
+
         let CallHeader { kind, group, .. } = self.call;
         match &self.body {
             body if self.call.has_random_ids() => (kind, group, discriminant(body)).hash(&mut hasher),
@@ -84,6 +85,7 @@ impl Packet {
             Body::Answer(Ok(bytes)) => (2, bytes).hash(&mut hasher),
             Body::Answer(Err(error)) => (3, error.to_string()).hash(&mut hasher),
         }
+
         hasher.finish()
     }
 }
@@ -161,6 +163,7 @@ impl Network {
             trace: DefaultHasher::new(),
             delivered: 0,
         };
+
         Network { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -251,6 +254,7 @@ impl State {
         if chance.below(1000) < self.weather.lost_per_mille {
             return;
         }
+
         match self.cuts.get(&(packet.from, packet.to)) {
             Some(Cut::Drops) => {}
             Some(Cut::Holds) => self.held.push(packet),
@@ -258,9 +262,11 @@ impl State {
                 let late_us = if let Some(Cut::Delays(ms)) = cut { ms * 1000 } else { 0 };
                 let mut delay = late_us + chance.between(self.weather.delay_min_us, self.weather.delay_max_us);
                 self.sent += 1;
+
                 if chance.per_mille(self.weather.late_per_mille) {
                     delay += chance.below(LATE_US_MAX);
                 }
+
                 if packet.call.kind == Kind::Stream as u32 && matches!(packet.body, Body::Call { .. }) {
                     // Streams rely on the mesh, which keeps their batches in order and never repeats a call.
                     let last_us = self.last_batch_us.entry((packet.from, packet.to)).or_default();
@@ -270,6 +276,7 @@ impl State {
                     let again = delay + chance.between(1, LATE_US_MAX);
                     self.under_way.insert((self.now_us + again, digest, self.sent), packet.clone());
                 }
+
                 self.under_way.insert((self.now_us + delay, digest, self.sent), packet);
             }
         }
@@ -281,8 +288,10 @@ impl State {
             Some(Cut::Holds) => return self.held.push(packet),
             Some(Cut::Delays(_)) | None => {}
         }
+
         (self.now_us, digest).hash(&mut self.trace);
         self.delivered += 1;
+
         let refused = match self.inboxes.get(&packet.to) {
             Some(inbox) => match inbox.try_send(packet) {
                 Ok(()) | Err(TrySendError::Full(_)) => None,
@@ -290,6 +299,7 @@ impl State {
             },
             None => Some(packet),
         };
+
         // Nobody listens: the caller hears so, as it would from the machine of a process that is gone.
         if let Some(Packet { from, to, call, body: Body::Call { .. } | Body::Snapshot { .. } }) = refused {
             let error = CallError::Unreachable("connection refused".to_owned());

@@ -135,20 +135,25 @@ impl Node {
     /// Starts a process on what the disk holds.
     pub(crate) fn start(&mut self) {
         assert!(self.process.is_none(), "node {} runs already", self.id);
+
         if self.is_destroyed {
             return;
         }
+
         self.boots += 1;
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let seat = Arc::new(Seat::default());
         let (inbox, arriving) = tokio::sync::mpsc::channel(INBOX_MAX);
         self.common.network.listen(self.id, inbox);
+
         let members = (1..=NODE_ID_MAX).map(NodeId);
         let links = Arc::new(Links::new(self.id, members, self.common.network.clone(), self.boots << 32));
         let begun = runtime.block_on(async { Instant::now() });
         runtime.spawn(Arc::clone(&links).serve(arriving, Arc::clone(&seat.handler)));
+
         let (stores, write) = MemoryStores::open(self.disk.clone(), self.common.journal.clone());
         runtime.spawn(write);
+
         let stores = Arc::new(stores);
         let boot = Boot {
             me: self.id,
@@ -158,6 +163,7 @@ impl Node {
             stores,
             links,
         };
+
         runtime.spawn((self.common.program)(boot));
         let chance = Chance::new(self.common.seed, &[2, self.id.0, self.boots]).draw();
         self.process = Some(Process { runtime, begun, begun_ms: self.clock().0, chance, seat });

@@ -60,6 +60,7 @@ impl Calls {
             Body::Answer(reply) if self.replies => (packet.to, packet.from, reply.as_deref().unwrap_or_default()),
             _ => return false,
         };
+
         self.kind.is_none_or(|kind| kind == packet.call.kind)
             && self.group.is_none_or(|group| group == packet.call.group)
             && self.caller.is_none_or(|node| node == caller.0)
@@ -117,8 +118,10 @@ impl Rules {
                 Action::Lose => {}
                 Action::Count => continue,
             }
+
             return None;
         }
+
         Some(packet)
     }
 }

@@ -37,12 +37,14 @@ impl Watch {
                     self.may_fail.insert(node.id);
                     self.found.push(format!("{group} failed on node {}: {failure}", node.id));
                 }
+
                 if let Some(term) = handle.leading_term() {
                     let leader = *self.leaders.entry((group, term)).or_insert(node.id);
                     if leader != node.id {
                         self.found.push(format!("{group} has two leaders in term {term}: {leader} and {}", node.id));
                     }
                 }
+
                 let Some(position) = groups.watch(group).map(|watch| *watch.borrow()) else { continue };
                 let (term, first) = *self.terms.entry((group, position.index)).or_insert((position.term, node.id));
                 if term != position.term {

@@ -21,6 +21,7 @@ fn is_found_in(broken: Mutant, invariants: &[&str], made: impl Fn(&mut Plan)) {
     let found = runs.find(|outcome| outcome.failure.is_some());
     let Some(outcome) = found else { panic!("{broken:?} was not found in {SEEDS_MAX} seeds") };
     println!("{broken:?}: {}", outcome.verdict());
+
     let is_expected = outcome.failure.as_ref().is_some_and(|(invariant, _)| invariants.contains(invariant));
     assert!(is_expected, "{broken:?} was found as another thing\n{}", outcome.report());
 }
@@ -34,6 +35,7 @@ fn only(fault: Fault) -> impl Fn(&mut Plan) {
         plan.snapshot_every = 20;
         plan.clients = 3;
         plan.devices_per_client = 3;
+
         plan.idle_ms_max = 500;
         plan.stay_ms_max = 1000;
         plan.faults = vec![fault];

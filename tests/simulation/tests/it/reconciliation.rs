@@ -26,6 +26,7 @@ fn an_unavailable_partition_keeps_its_connections_and_does_not_stop_repairs_in_a
         c.lose(Calls::of(Kind::Status).from(3).to(c.leader(0)));
         c.lose(Calls::of(Kind::ReadFeed).from(3).replies());
         c.lose(Calls::of(Kind::ClaimEnded).to(3));
+
         let _takeover = c.begin_connect(1, client_in(c, 1));
         c.within(REPAIR_TIMEOUT_MS, "the revoked connection closes", |_| revoked.is_closed())?;
         c.run(100);

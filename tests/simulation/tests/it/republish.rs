@@ -64,6 +64,7 @@ fn move_inbox_leaders(c: &mut Cluster, to: u64) {
             }
         });
     }
+
     c.run(SINK_START_MS);
 }
 
@@ -75,6 +76,7 @@ fn inject(c: &mut Cluster, fault: Fault, leader: u64, ordered: bool) {
         Fault::LeaderTransfer => return move_inbox_leaders(c, CLIENT_NODE),
         Fault::Edit => return put_sink(c, "in", "out", ordered),
     }
+
     c.run(OUTAGE_MS);
     c.heal();
     c.thaw(leader);
@@ -94,16 +96,20 @@ fn check_subscription(c: &mut Cluster, name: &str, members: &[Client], count: us
         let read = || -> Vec<_> { members.iter().flat_map(|one| numbers(&one.received(), publisher)).collect() };
         c.within(DRAIN_TIMEOUT_MS, name, |_| BTreeSet::from_iter(read()).len() == count)
             .map_err(|error| format!("{error} has {:?}", read()))?;
+
         let mut arrived = read();
         let mut seen = BTreeSet::new();
         if qos == QoS::AtLeastOnce {
             arrived.retain(|number| seen.insert(*number));
         }
+
         if members.len() > 1 {
             arrived.sort_unstable();
         }
+
         ensure(arrived.into_iter().eq(0..count), format!("{name} receives {:?} from p{publisher}", read()))?;
     }
+
     Ok(())
 }
 
@@ -111,6 +117,7 @@ fn check_subscription(c: &mut Cluster, name: &str, members: &[Client], count: us
 fn survives(c: &mut Cluster, faults: &[Fault], qos: QoS, ordered: bool) -> Check {
     put_sink(c, "in", "out", ordered);
     put_sink(c, "out", "end", true);
+
     let clean = subscriber(c, Connect::clean("clean"), "out/#");
     let subscriptions = [
         ("the clean session", vec![clean.clone()]),
@@ -118,6 +125,7 @@ fn survives(c: &mut Cluster, faults: &[Fault], qos: QoS, ordered: bool) -> Check
         ("the share", ["a", "b"].map(|id| subscriber(c, Connect::persistent(id), "$share/g/out/#")).to_vec()),
         ("the end of the chain", vec![subscriber(c, Connect::persistent("end"), "end/#")]),
     ];
+
     let publishers: Vec<_> =
         (0..PUBLISHERS).map(|number| c.connect(CLIENT_NODE, Connect::persistent(&format!("p{number}")))).collect();
     let mut chance = c.world.chance();
@@ -126,22 +134,26 @@ fn survives(c: &mut Cluster, faults: &[Fault], qos: QoS, ordered: bool) -> Check
         let leader = chance.between(2, 3);
         let mut acks = Vec::new();
         move_inbox_leaders(c, leader);
+
         for _ in 0..MESSAGES_PER_FAULT {
             c.run(chance.below(15));
             acks.extend(publishers.iter().map(|client| client.publish("in/x", &count.to_string(), qos)));
             count += 1;
         }
+
         // A record that has just arrived is still in the spool, so the next leader sends it again.
         let before = clean.received().len();
         c.until("a record arrives", |_| clean.received().len() > before);
         inject(c, *fault, leader, ordered);
         c.until("the publishes are acknowledged", |_| acks.iter().all(Ack::is_acked));
     }
+
     // The second pass finds late duplicates.
     for wait_ms in [0, SINK_START_MS] {
         c.run(wait_ms);
         subscriptions.iter().try_for_each(|(name, members)| check_subscription(c, name, members, count, qos))?;
     }
+
     let reader = subscriber(c, Connect::clean("reader"), "out/#");
     let last = (count - 1).to_string();
     c.expect_payloads(&reader, &[last.as_str(); PUBLISHERS])
@@ -162,20 +174,25 @@ fn no_seed_loses_or_reorders_a_message_or_repeats_one_at_qos_2() {
 fn a_slow_subscriber_loses_nothing_and_delays_no_other_topic() {
     const QUEUE: usize = 40;
     const BACKLOG: usize = 4 * QUEUE;
+
     let broker = BrokerConfig { client_queue_messages: QUEUE, ..BrokerConfig::default() };
     catches(Mutant::CursorBeforeSinkAcknowledges, Setup { broker, ..setup(0) }, |c| {
         put_sink(c, "in", "out", true);
         move_inbox_leaders(c, 2);
+
         let mut connect = Connect::clean("slow");
         connect.0.receive_maximum = 1;
+
         let slow = subscriber(c, connect, "out/p0");
         let fast = subscriber(c, Connect::clean("fast"), "out/p1");
         let [busy, quiet] = ["p0", "p1"].map(|id| c.connect(CLIENT_NODE, Connect::clean(id)));
+
         slow.limit_acknowledgements(0);
         (0..BACKLOG).for_each(|number| c.publish(&busy, "in/x", &number.to_string(), QoS::AtLeastOnce));
         c.publish(&quiet, "in/x", "0", QoS::AtLeastOnce);
         c.expect_payloads(&fast, &["0"])?;
         move_inbox_leaders(c, 3);
+
         c.within(DRAIN_TIMEOUT_MS, "the backlog arrives", |c| {
             slow.limit_acknowledgements(usize::from(c.now().is_multiple_of(20)));
             BTreeSet::from_iter(slow.payloads()).len() == BACKLOG

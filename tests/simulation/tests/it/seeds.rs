@@ -33,6 +33,7 @@ fn no_seed_breaks_a_promise() {
     let summary = campaign(0, SEEDS, |seed| simulate(seed, false).1);
     assert!(summary.failures.is_empty(), "{}\n{}", summary.failures.join("\n\n"), summary.report());
     assert_eq!(summary.seeds, SEEDS);
+
     // A campaign in which nothing happens proves nothing.
     let figures = summary.figures;
     assert!(figures.answers > 100 * SEEDS && figures.takeovers > 10 * SEEDS, "{}", summary.report());

@@ -24,6 +24,7 @@ pub fn issue_token() -> IssuedToken {
     let mut secret = [0_u8; SECRET_BYTES];
     rand::rng().fill_bytes(&mut id);
     rand::rng().fill_bytes(&mut secret);
+
     let id = id.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
     let secret = URL_SAFE_NO_PAD.encode(secret);
     let plaintext = format!("{TOKEN_PREFIX}{id}_{secret}");
@@ -35,10 +36,12 @@ pub(crate) fn parse_bearer(authorization: &[u8]) -> Option<(&str, [u8; TOKEN_HAS
     if authorization.len() > HEADER_BYTES_MAX {
         return None;
     }
+
     let (scheme, token) = std::str::from_utf8(authorization).ok()?.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("Bearer") {
         return None;
     }
+
     let (id, secret) = token.trim().strip_prefix(TOKEN_PREFIX)?.split_once('_')?;
     Some((id, hash(secret.as_bytes())))
 }

@@ -26,6 +26,7 @@ impl Credentials {
         if !scheme.eq_ignore_ascii_case(b"basic ") {
             return None;
         }
+
         let text = BASE64.decode(rest.trim_ascii()).ok()?;
         let colon = text.iter().position(|byte| *byte == b':')?;
         std::str::from_utf8(&text[..colon]).ok()?;

@@ -44,27 +44,33 @@ impl PasswordHashing for ExternalHashes {
             self.passwords.metrics.verifier_logins.increment(1);
             return Some(true);
         }
+
         if self.matches.contains(&attempt.key) {
             // The key may have changed since the match.
             self.passwords.verifiers.offer_external(digest);
             return Some(true);
         }
+
         if self.wrong.contains(attempt) {
             return Some(false);
         }
+
         let name = attempted_name(presented.username, presented.client_id);
         let has_failed = self.passwords.failures.has_failed_recently(presented.source, name);
         let passwords = Arc::clone(&self.passwords);
         let matches = Arc::clone(&self.matches);
         let wrong = Arc::clone(&self.wrong);
+
         // The job fills the cache, so that a client that gives up benefits at its next attempt.
         let job = move || {
             if matches.contains(&attempt.key) || passwords.verifiers.matches_external(digest) {
                 return true;
             }
+
             if wrong.contains(attempt) {
                 return false;
             }
+
             passwords.metrics.password_hashes.increment(1);
             let is_match = compare();
             if is_match {
@@ -74,8 +80,10 @@ impl PasswordHashing for ExternalHashes {
             } else {
                 wrong.record_mismatch(attempt);
             }
+
             is_match
         };
+
         self.pool.run(if has_failed { Class::Suspect } else { Class::Mqtt }, job).await
     }
 }

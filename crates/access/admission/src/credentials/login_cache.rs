@@ -93,6 +93,7 @@ impl<V> LoginCache<V> {
         if before.is_some() {
             return;
         }
+
         shard.order.push_back(key);
         let mut chances = SECOND_CHANCES_MAX;
         while shard.order.len() > SHARD_MAX {
@@ -162,9 +163,11 @@ mod tests {
             bytes[..size_of::<usize>()].copy_from_slice(&number.to_ne_bytes());
             CacheKey(bytes)
         };
+
         let cache = LoginCache::default();
         (0..SHARD_MAX).for_each(|number| cache.insert(key(number), ()));
         assert!(cache.contains(&key(0)));
+
         cache.insert(key(SHARD_MAX), ());
         assert_eq!([0, 1, 2, SHARD_MAX].map(|number| cache.contains(&key(number))), [true, false, true, true]);
         assert_eq!(cache.len(), SHARD_MAX);

@@ -68,6 +68,7 @@ pub(crate) fn verify(password: &[u8], stored: &str) -> bool {
         // guessing.
         std::hint::black_box(verify_native(password, &dummy_hash()));
     }
+
     matches
 }
 

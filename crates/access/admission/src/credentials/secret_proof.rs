@@ -23,6 +23,7 @@ pub(crate) fn is_valid_proof(authorization: &[u8], secret: &str) -> bool {
         let proof: [u8; 32] = URL_SAFE_NO_PAD.decode(proof).ok()?.try_into().ok()?;
         Some((at.parse().ok()?, proof))
     };
+
     proof().is_some_and(|(at, proof)| {
         now_s().abs_diff(at) <= PROOF_VALIDITY_S && constant_time_eq(&compute_mac(secret, at), &proof)
     })
@@ -46,12 +47,15 @@ mod tests {
         let proof = prove_secret("a");
         assert!(is_valid_proof(proof.as_bytes(), "a"));
         assert!(!is_valid_proof(proof.as_bytes(), "b"));
+
         let (at, code_of) = proof.strip_prefix(PREFIX).unwrap().split_once('_').unwrap();
         let later = at.parse::<u64>().unwrap() + 1;
         assert!(!is_valid_proof(format!("{PREFIX}{later}_{code_of}").as_bytes(), "a"));
+
         let old = now_s() - PROOF_VALIDITY_S - 2;
         let old = format!("{PREFIX}{old}_{}", URL_SAFE_NO_PAD.encode(compute_mac("a", old)));
         assert!(!is_valid_proof(old.as_bytes(), "a"));
+
         for nonsense in ["", PREFIX, "Bearer rct_1_2", "Bearer rcs_1", "Bearer rcs_x_y"] {
             assert!(!is_valid_proof(nonsense.as_bytes(), "a"), "{nonsense}");
         }

@@ -28,6 +28,7 @@ pub(crate) struct StoredTokens(LoginCache<VerifiedToken>);
 impl StoredTokens {
     pub(crate) fn authenticate(&self, users: &dyn UserSource, authorization: &[u8]) -> Option<Arc<Account>> {
         let key = users.is_available().then(|| self.0.header_key(authorization))?;
+
         // Read before the token, so that a concurrent deletion invalidates the new entry.
         let version = users.version();
         let is_ahead = |time: Option<ClusterTime>| time.is_none_or(|at| users.now() < at);
@@ -37,11 +38,13 @@ impl StoredTokens {
         if let Some(account) = self.0.get(&key, if_current).flatten() {
             return Some(account);
         }
+
         let (id, hash) = parse_bearer(authorization)?;
         let (token, deadline) = users.token(id)?;
         if !constant_time_eq(&token.secret_hash, &hash) || !is_ahead(deadline) {
             return None;
         }
+
         let holder = Account::new(token.account_name(), contract_role(token.role));
         let account = Arc::new(Account {
             origin: AccountOrigin::ApiToken,
@@ -49,6 +52,7 @@ impl StoredTokens {
             api_token: Some(Arc::new(token)),
             ..holder
         });
+
         let valid_until = deadline.map(|at| at.min(users.now().plus_ms(DEADLINE_CACHE_MS)));
         self.0.insert(key, VerifiedToken { account: Arc::clone(&account), version, valid_until });
         Some(account)

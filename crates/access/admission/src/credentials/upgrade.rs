@@ -72,6 +72,7 @@ impl UpgradeQueue {
         let with_verifier = has_key && self.verifiers.applies_to(&user);
         let is_affordable = with_verifier || foreign.cost() == HashCost::High || user.role != Role::Client;
         let rehash = is_affordable && !has_native_parameters(verified_hash);
+
         let needs_keys =
             self.with_scram && str::from_utf8(password).is_ok() && self.users.scram_keys(username).is_none();
         (rehash || needs_keys).then(|| PendingUpgrade {
@@ -97,6 +98,7 @@ impl UpgradeQueue {
             waiting.usernames.remove(&upgrade.username);
             Some(upgrade)
         };
+
         std::iter::from_fn(pop)
             .find_map(|queued| self.plan(&queued.username, &queued.password, &queued.verified_hash, has_key))
     }
@@ -114,6 +116,7 @@ impl UpgradeQueue {
         while self.waiting.lock().upgrades.is_empty() {
             self.added.notified().await;
         }
+
         let key = self.verifiers.wait_for_key().await;
         let with_scram = self.with_scram;
         let mut upgrades = Vec::new();
@@ -123,15 +126,19 @@ impl UpgradeQueue {
             let key = key.filter(|_| pending.with_verifier);
             let computed = pool.run(Class::Background, move || pending.compute(with_scram)).await;
             let Some((upgrade, digest)) = computed.flatten() else { continue };
+
             let UserCredentials { username, password_hash, .. } = upgrade.upgraded.clone();
             verifiers.extend(key.map(|key| UserVerifier { username, password_hash, verifier: key.verifier(digest) }));
             upgrades.push(upgrade);
+
             // Upgrades use at most half a core.
             sleep(started.elapsed().min(PAUSE_MAX)).await;
         }
+
         if upgrades.is_empty() {
             return None;
         }
+
         Some(match key {
             Some(key) => ClusterChange::Verifiers(VerifierChange::Put { key: key.id, upgrades, verifiers }),
             None => ClusterChange::UpgradeHashes(upgrades),

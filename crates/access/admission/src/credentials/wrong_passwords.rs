@@ -56,9 +56,11 @@ mod tests {
         let attempt = |stored: &str, password: &str| Attempt::new(&keys, stored, password.as_bytes());
         let ruled_out =
             |stored| ["old", "guess", "new", "new\0", &long].map(|one| wrong.contains(attempt(stored, one)));
+
         wrong.record_mismatch(attempt("$a", "old"));
         wrong.record_match(attempt("$a", "new\0"));
         assert_eq!(ruled_out("$a"), [true, false, false, false, false]);
+
         wrong.record_match(attempt("$a", "new"));
         assert_eq!(ruled_out("$a"), [true, true, false, false, false]);
         assert_eq!(ruled_out("$b"), [false; 5]);

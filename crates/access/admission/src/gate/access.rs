@@ -50,6 +50,7 @@ impl Admission {
                     return with_verdict(false, BLOCK_RULE, Some(rule));
                 }
             }
+
             if !self.satisfies_binding(account, request.client_id) {
                 return with_verdict(false, "client_id_binding", None);
             }
@@ -71,6 +72,7 @@ impl Admission {
             credential_rules: account.own_rules.as_deref().map(|rules| rules.for_payload(request.payload_bytes)),
             certificate: account.certificate.as_deref(),
         };
+
         let decision = self.decide(policies, access_request, account);
         with_verdict(decision.allowed, decision.by.name(), decision.rule)
     }

@@ -180,6 +180,7 @@ impl Admission {
         if verifiers.matches(&user, password.as_bytes()) == Some(true) {
             return Some(true);
         }
+
         let verify = move || {
             let matches = crate::credentials::password::verify(password.as_bytes(), &user.password_hash);
             if matches {
@@ -187,6 +188,7 @@ impl Admission {
             }
             matches
         };
+
         self.run_hashing(verify).await
     }
 
@@ -297,15 +299,18 @@ impl rollcall_contracts::Admission for Admission {
                 self.authenticate_anonymous()
             };
         };
+
         let credentials = Credentials::parse(header);
         if self.config.conformance {
             let username = credentials.as_ref().map(Credentials::username).unwrap_or_default();
             return Ok(Arc::new(Account::new(username, Role::Client)));
         }
+
         let Some(credentials) = credentials else {
             self.check_failure_limit(source, NO_NAME)?;
             return Err(self.record_rejection(source, NO_NAME));
         };
+
         let key = self.passwords.cache.header_key(header);
         let login = Login { key, username: credentials.username(), password: credentials.password(), source };
         match self.verify(login, Class::Http).await? {
@@ -351,16 +356,19 @@ impl rollcall_contracts::Admission for Admission {
         if let Some(account) = self.authenticate_token(authorization) {
             return Ok(account);
         }
+
         self.check_failure_limit(source, NO_NAME)?;
         let proves = |secret: &String| secret_proof::is_valid_proof(authorization, secret);
         if source.to_canonical().is_loopback() && self.cluster_secrets.iter().any(proves) {
             let origin = AccountOrigin::ApiToken;
             return Ok(Arc::new(Account { origin, ..Account::new(SECRET_HOLDER.to_owned(), Role::Admin) }));
         }
+
         if !self.users.is_available() {
             self.metrics.auth_unavailable.increment(1);
             return Err(AuthError::Unavailable);
         }
+
         Err(self.record_rejection(source, NO_NAME))
     }
 
@@ -395,6 +403,7 @@ impl rollcall_contracts::Admission for Admission {
         if self.config.conformance || !self.users.is_available() {
             return true;
         }
+
         let certificate = account.registered_certificate.as_ref();
         certificate.is_none_or(|fingerprint| self.users.is_certificate_valid(fingerprint))
             && account.revocable_certificate.as_deref().is_none_or(|presented| !self.is_certificate_blocked(presented))
@@ -423,6 +432,7 @@ impl rollcall_contracts::Admission for Admission {
             self.metrics.limited_messages.increment(1);
             return Err(QuotaRefusal::NoGrant);
         }
+
         self.messages.charge(n).inspect_err(|_| self.metrics.limited_messages.increment(1))
     }
 

@@ -37,6 +37,7 @@ impl HashPool {
             let thread = thread::Builder::new().name("password-hash".to_owned()).spawn(move || shared.work());
             thread.inspect_err(|error| tracing::error!(%error, "cannot start a password hashing thread")).ok()
         };
+
         HashPool { threads: (0..count).filter_map(spawn).collect(), shared }
     }
 
@@ -86,6 +87,7 @@ impl Shared {
                 self.changed.wait(&mut guard);
                 continue;
             };
+
             if MutexGuard::unlocked(&mut guard, || job(disposition))
                 && let Some(queue) = guard.as_mut()
             {

@@ -91,6 +91,7 @@ impl<J> HashQueue<J> {
         if lane.jobs.len() >= QUEUED_MAX || (is_late && lane.needed >= QUEUED_MIN) {
             return false;
         }
+
         lane.needed += u32::from(purpose == Purpose::Needed);
         lane.jobs.push_back((job, purpose, now));
         true
@@ -104,6 +105,7 @@ impl<J> HashQueue<J> {
         let lane = &mut self.lanes[class as usize];
         let (job, purpose, queued_at) = lane.jobs.pop_front()?;
         lane.needed -= u32::from(purpose == Purpose::Needed);
+
         let waited = now.saturating_duration_since(queued_at);
         let disposition = if class.is_login() && waited > WAIT_MAX {
             Disposition::Shed
@@ -114,6 +116,7 @@ impl<J> HashQueue<J> {
             self.cursor = position.map_or(0, |position| position + 1);
             Disposition::Run
         };
+
         Some((job, disposition))
     }
 
@@ -161,12 +164,14 @@ mod tests {
                     queue.push((source, now), class, purpose, now);
                 }
             }
+
             let run = std::iter::from_fn(|| queue.pop(now)).find(|(_, disposition)| *disposition == Disposition::Run);
             if let Some(((source, queued_at), _)) = run {
                 results[source] = (results[source].0 + 1, results[source].1.max(now - queued_at));
                 queue.record_hash_time(HASH_TIME);
             }
         }
+
         results
     }
 

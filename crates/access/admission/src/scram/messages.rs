@@ -33,15 +33,18 @@ impl ClientFirst {
         if !matches!(flag, "n" | "y") {
             return None;
         }
+
         let (identity, bare) = rest.split_once(',')?;
         let mut parts = bare.split(',');
         let username = unescape_name(parts.next()?.strip_prefix("n=")?)?;
         let nonce = parts.next()?.strip_prefix("r=").filter(|nonce| is_nonce(nonce))?;
+
         let for_itself = identity.is_empty()
             || identity.strip_prefix("a=").and_then(unescape_name).is_some_and(|identity| identity == username);
         if !for_itself || username.is_empty() {
             return None;
         }
+
         Some(ClientFirst {
             gs2_header: format!("{flag},{identity},"),
             username,
@@ -86,6 +89,7 @@ fn unescape_name(text: &str) -> Option<String> {
         });
         name.push_str(rest);
     }
+
     (!name.contains('\0')).then_some(name)
 }
 
@@ -99,8 +103,10 @@ mod tests {
         let first = ClientFirst::parse("n,,n=user,r=rOprNGfwEbeRWgbNEkqO").unwrap();
         assert_eq!((first.username.as_str(), first.nonce.as_str()), ("user", "rOprNGfwEbeRWgbNEkqO"));
         assert_eq!((first.gs2_header.as_str(), first.bare.as_str()), ("n,,", "n=user,r=rOprNGfwEbeRWgbNEkqO"));
+
         let escaped = ClientFirst::parse("y,a=a=2Cb=3D,n=a=2Cb=3D,r=x,ext=1").unwrap();
         assert_eq!((escaped.username.as_str(), escaped.gs2_header.as_str()), ("a,b=", "y,a=a=2Cb=3D,"));
+
         for wrong in [
             "",
             "n",

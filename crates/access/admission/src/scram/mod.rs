@@ -80,8 +80,10 @@ impl ScramSha256 {
             WITHOUT_KEYS_TOTAL,
             "SCRAM exchanges of users whose password was set before SCRAM was enabled"
         );
+
         let mut dummy_key = [0; SCRAM_KEY_BYTES];
         rand::rng().fill_bytes(&mut dummy_key);
+
         let metrics = AuthenticatorMetrics::new("scram");
         let without_keys = counter!(WITHOUT_KEYS_TOTAL);
         ScramSha256 { shared: Arc::new(Shared { admission, dummy_key, metrics, without_keys }) }
@@ -114,6 +116,7 @@ impl AuthenticationExchange for Exchange {
             ExpectedMessage::Final(challenge) => self.handle_client_final(&challenge, text),
             ExpectedMessage::Nothing => Err(self.record_rejection()),
         };
+
         let metrics = &self.shared.metrics;
         step.unwrap_or_else(|error| {
             match error {
@@ -150,11 +153,14 @@ impl Exchange {
         if let Some(first) = &first {
             self.name.clone_from(&first.username);
         }
+
         let admission = &self.shared.admission;
         admission.check_failure_limit(self.client.source, &self.name)?;
+
         if !admission.users.is_available() {
             return Err(AuthError::Unavailable);
         }
+
         let first = first.ok_or_else(|| self.record_rejection())?;
         let user = admission.users.user(&first.username);
         let keys = user.as_ref().and_then(|user| admission.users.scram_keys(&user.username));
@@ -165,13 +171,16 @@ impl Exchange {
                  again on a node that has \"scram\" in auth.authenticators"
             );
         }
+
         let mut random = [0; NONCE_BYTES];
         rand::rng().fill_bytes(&mut random);
+
         let nonce = first.nonce.clone() + &messages::base64(&random);
         let (salt, iterations) = match &keys {
             Some(keys) => (keys.salt.clone(), keys.iterations),
             None => (dummy_salt(&admission.users.cluster_id(), &first.username), ITERATIONS),
         };
+
         let answer = format!("r={nonce},s={},i={iterations}", messages::base64(&salt));
         let auth_message_prefix = format!("{},{answer}", first.bare);
         let ClientFirst { username, gs2_header, .. } = first;
@@ -185,7 +194,9 @@ impl Exchange {
         if last.gs2_header != challenge.gs2_header.as_bytes() || last.nonce != challenge.nonce {
             return Err(self.record_rejection());
         }
+
         let signed = format!("{},{}", challenge.auth_message_prefix, last.without_proof);
+
         // Use dummy keys for a user without keys, so that verification takes the same time.
         let nobody = || ScramKeys {
             salt: Vec::new(),
@@ -196,11 +207,14 @@ impl Exchange {
         let keys = challenge.keys.clone().unwrap_or_else(nobody);
         let mut client_key = hmac(&keys.stored_key, signed.as_bytes());
         client_key.iter_mut().zip(last.proof).for_each(|(byte, proof)| *byte ^= proof);
+
         let is_right: bool = Sha256::digest(client_key).as_slice().ct_eq(&keys.stored_key).into();
         let admission = &self.shared.admission;
+
         // Read when this user name was last deleted before reading the user, so that a concurrent deletion invalidates
         // the result.
         let created_after = admission.users.last_deletion(&challenge.username);
+
         // The password may have been changed, or the user deleted, since the challenge.
         let present = admission.users.scram_keys(&challenge.username).filter(|present| *present == keys);
         let user = present.and_then(|_| admission.users.user(&challenge.username));
@@ -208,6 +222,7 @@ impl Exchange {
             Some(user) => {
                 self.shared.metrics.accepted.increment(1);
                 admission.record_success(self.client.source, &self.name);
+
                 let proof = hmac(&keys.server_key, signed.as_bytes());
                 let account =
                     Account { created_after, ..Account::stored_user(user.username, contract_role(user.role)) };

@@ -72,6 +72,7 @@ impl VerifierSet {
         if self.key != key {
             *self = VerifierSet::new(key);
         }
+
         for verifier in verifiers {
             if !self.verifiers.contains(verifier) {
                 self.insert(*verifier);
@@ -94,9 +95,11 @@ impl VerifierSet {
         if cursor.set_id != self.id || !(oldest..=self.matches).contains(&cursor.matches) {
             *cursor = VerifierCursor { set_id: self.id, matches: self.matches, scan_from: Record::default() };
         }
+
         let recent = self.recent.range((cursor.matches - oldest) as usize..);
         let mut page: Vec<_> = recent.take(PAGE_VERIFIERS_MAX).copied().collect();
         cursor.matches += page.len() as u128;
+
         let mut scan = self.verifiers.range(cursor.scan_from..SCAN_END).copied();
         page.extend(scan.by_ref().take(PAGE_VERIFIERS_MAX - page.len()));
         cursor.scan_from = scan.next().unwrap_or(SCAN_END);
@@ -179,19 +182,23 @@ impl ExternalVerifiers {
         let pending = mem::take(&mut *self.pending.lock());
         let matches: Vec<_> = pending.into_iter().map(|digest| key.verifier(digest).0).collect();
         let mut set = self.set.write();
+
         // A node that replays its log may see an older key, which must not discard the loaded verifiers.
         if !matches.is_empty() {
             set.add(key.id, &matches);
             set.record_matches(&matches);
         }
+
         let new = mem::take(&mut set.unwritten);
         if new.is_empty() {
             return None;
         }
+
         set.file_bytes = set.file_bytes.map(|bytes| bytes + new.len() * RECORD_BYTES);
         if set.file_bytes.is_some_and(|bytes| bytes <= Self::FILE_BYTES_MAX) {
             return Some(VerifierFileUpdate::Append(new.into_flattened()));
         }
+
         let records: Vec<_> = [&set.key].into_iter().chain(&set.verifiers).copied().collect();
         set.file_bytes = Some(records.len() * RECORD_BYTES);
         Some(VerifierFileUpdate::Replace(records.into_flattened()))
@@ -250,13 +257,17 @@ mod tests {
             let ([mut origin, peer, new], mut cursor): ([ExternalVerifiers; 3], _) = Default::default();
             record(&origin, &key, 0..3);
             fetch(&peer, &origin, &key, &mut cursor);
+
             if restarts {
                 origin = ExternalVerifiers::default();
             }
+
             record(&origin, &key, 3..3 + missed);
             fetch(&peer, &origin, &key, &mut cursor);
+
             let request = ExternalVerifiers::request(&key, cursor);
             assert_eq!(origin.respond(&request), request, "nothing is sent again");
+
             fetch(&new, &peer, &key, &mut VerifierCursor::default());
             let Some(VerifierFileUpdate::Replace(file)) = new.update(&key) else { panic!("no file is written") };
             assert_eq!(accepted(&file, 1), Vec::from_iter(0..3 + missed));
@@ -269,9 +280,11 @@ mod tests {
         let ([origin, peer], mut cursor): ([ExternalVerifiers; 2], _) = Default::default();
         record(&origin, &key, 0..1);
         assert!(origin.respond(&ExternalVerifiers::request(&other, cursor)).is_empty());
+
         let response = origin.respond(&ExternalVerifiers::request(&key, cursor));
         peer.merge(&other, &response, &mut cursor);
         assert!(peer.update(&other).is_none());
+
         peer.merge(&key, &[&response[..], b"x"].concat(), &mut cursor);
         assert!(peer.update(&key).is_none());
     }

@@ -80,6 +80,7 @@ impl VerifierSecrets {
                 return Some(VerifierKeyPlan { unwrapped: Some(key), desired: Some(key.wrap(&pads)) });
             }
         }
+
         let key = VerifierKey::new(rand::random());
         Some(VerifierKeyPlan { unwrapped: None, desired: Some(key.wrap(&self.pads(&key.id)?)) })
     }
@@ -124,6 +125,7 @@ mod tests {
         let before = desired(&[old], None);
         let during = desired(&[new, old], Some(&before));
         assert_eq!(desired(&[old, new, "weak"], Some(&during)), during, "the nodes agree");
+
         let after = desired(&[new], Some(&during));
         assert_eq!((after.id, after.copies.len()), (before.id, 1));
         assert_eq!(desired(&[old], Some(&desired(&[new, old], Some(&after)))), before, "a rollback");

@@ -123,6 +123,7 @@ impl Verifiers {
                 verifier: key.verifier(digest),
             })
             .collect();
+
         (!verifiers.is_empty()).then(|| VerifierChange::Put { key: key.id, upgrades: Vec::new(), verifiers })
     }
 

@@ -35,13 +35,17 @@ fn a_block_rule_overrides_policies() {
     let account = Account { superuser: true, ..Account::new("u", Role::Admin) };
     let connect = |client_id| explained(&gate, &account, &PermissionRequest::connect(client_id, HERE));
     assert!(connect(Some("bad-1")).0);
+
     users.set_blocks(&[block("bad", BlockKind::ClientId, "bad*", Some(1_000))]);
     assert_eq!(connect(Some("bad-1")), (false, "block_rule", Some("bad".to_owned())));
     assert!(connect(Some("good")).0 && connect(None).0);
+
     users.set_now(1_000);
     assert!(connect(Some("bad-1")).0, "it has expired");
+
     users.set_blocks(&[block("here", BlockKind::Address, "127.0.0.0/8", None)]);
     assert_eq!(connect(None), (false, "block_rule", Some("here".to_owned())));
+
     users.set_blocks(&[block("u", BlockKind::Username, "?", None)]);
     assert_eq!(connect(Some("x")).2, Some("u".to_owned()));
 }
@@ -82,6 +86,7 @@ fn policy_conditions_use_the_attributes_of_the_message() {
         qos: vec![1],
         retain: RetainCondition::NotRetained,
     }]);
+
     let account = Account::new("u", Role::Client);
     let publish = |qos, retain| {
         gate.is_action_allowed(
@@ -91,6 +96,7 @@ fn policy_conditions_use_the_attributes_of_the_message() {
     };
     assert!(publish(QoS::AtLeastOnce, false));
     assert!(!publish(QoS::AtMostOnce, false) && !publish(QoS::AtLeastOnce, true));
+
     let subscribe = |qos| {
         gate.is_action_allowed(&account, &PermissionRequest { qos, ..PermissionRequest::subscribe("c", "t", HERE) })
     };
@@ -106,18 +112,23 @@ fn a_decision_reports_its_source() {
         own_rules: Some(Arc::new(CredentialRules::from_claims(&claims).unwrap())),
         ..Account::new("u", Role::Client)
     };
+
     let publish = |account: &Account, topic| explained(&gate, account, &PermissionRequest::publish("c", topic, HERE));
     assert_eq!(publish(&own, "no/c"), (false, "own_rules", Some("acl[0]".to_owned())));
     assert_eq!(publish(&own, "t"), (false, "default_effect", None), "no more than the token says");
+
     let plain = Account::new("u", Role::Client);
     assert_eq!(publish(&plain, "t"), (true, "default_policy", Some("default_policy".to_owned())));
     assert_eq!(publish(&plain, "$SYS/x").1, "reserved_topics");
+
     let superuser = Account { superuser: true, ..plain };
     assert_eq!(publish(&superuser, "t"), (true, "superuser", None));
+
     // The role is that which a stored user has now, not when it connected.
     let stored = Account::stored_user("user0", Role::Client);
     let events = PermissionRequest::subscribe("c", "$events/#", HERE);
     assert!(!gate.is_action_allowed(&stored, &events));
+
     users.put("user0", "secret0", rollcall_cluster::Role::Viewer);
     assert!(gate.is_action_allowed(&stored, &events));
 }
@@ -129,8 +140,10 @@ fn a_deleted_user_is_no_longer_recognized() {
     let external = Account::new("user0", Role::Client);
     let version = gate.access_version();
     assert!(gate.account_exists(&stored) && gate.account_exists(&external));
+
     users.remove("user0");
     assert!(!gate.account_exists(&stored) && gate.account_exists(&external) && gate.access_version() > version);
+
     users.set_available(false);
     assert!(gate.account_exists(&stored), "nobody is closed because this node has not caught up");
 }
@@ -141,10 +154,12 @@ async fn a_new_user_of_a_deleted_name_is_another_user_but_a_changed_one_is_not()
     let old = Account::stored_user("user0", Role::Client);
     users.remove("user0");
     users.put("user0", "secret0", rollcall_cluster::Role::Client);
+
     // user0:secret0
     let log_in = || gate.authenticate_basic(Some(b"Basic dXNlcjA6c2VjcmV0MA=="), HERE);
     let new = log_in().await.unwrap();
     assert_eq!((gate.account_exists(&old), gate.account_exists(&new)), (false, true));
+
     users.put("user0", "secret0", rollcall_cluster::Role::Viewer);
     let from_cache = log_in().await.unwrap();
     users.put("user0", "se:cr:et", rollcall_cluster::Role::Viewer);
@@ -166,12 +181,14 @@ fn a_token_is_valid_with_its_secret_until_it_expires() {
         restriction: rollcall_cluster::Restriction::default(),
         sign_in: None,
     });
+
     let presented = |header: &str| gate.authenticate_bearer(header.as_bytes(), HERE);
     let right = format!("Bearer {}", issued.plaintext);
     let account = presented(&right).unwrap();
     let expected = (format!("token:{}", issued.id), Role::Operator, AccountOrigin::ApiToken);
     assert_eq!((account.username.clone(), account.role, account.origin), expected);
     assert!(presented(&right.replace("Bearer", "bearer")).is_ok());
+
     let wrong_secret = format!("{}x", &right[..right.len() - 1]);
     let wrong = if wrong_secret == right { format!("{}y", &right[..right.len() - 1]) } else { wrong_secret };
     let other_id = right.replace(&issued.id, "0000000000000000");
@@ -180,8 +197,10 @@ fn a_token_is_valid_with_its_secret_until_it_expires() {
         assert_eq!(presented(header), Err(AuthError::Rejected), "{header}");
     }
     assert!(!format!("{issued:?}").contains(&issued.plaintext[22..]), "the secret is not shown");
+
     users.set_now(1_000);
     assert_eq!(presented(&right), Err(AuthError::Rejected));
+
     users.set_available(false);
     assert_eq!(presented(&right), Err(AuthError::Unavailable));
 }
@@ -204,13 +223,17 @@ async fn a_cached_token_follows_the_stored_one_and_is_no_mqtt_password() {
         },
         sign_in: Some(rollcall_cluster::SignIn { name: "Ann".into(), provider: "p".into(), subject: "1".into() }),
     };
+
     let account = || gate.authenticate_bearer(format!("Bearer {}", issued.plaintext).as_bytes(), HERE).unwrap();
     users.put_token(of_fleets(&["trucks"]));
+
     let first = account();
     assert_eq!(first.username, "sso:Ann");
     assert!(first.restriction.allows_fleet("trucks") && Arc::ptr_eq(&first, &account()));
+
     users.put_token(of_fleets(&[]));
     assert!(!account().restriction.allows_fleet("trucks"));
+
     let login = crate::users::mqtt(&gate, Some("sso:Ann"), Some(issued.plaintext.as_bytes()), HERE).await;
     assert_eq!(login, Err(AuthError::Rejected));
 }

@@ -41,6 +41,7 @@ fn policies_for_anonymous_clients_apply_only_to_them_and_general_deny_policies_s
         policy(Effect::Allow, None, "general"),
         policy(Effect::Allow, Some("*"), "any-name"),
     ];
+
     for (is_restricted, account, expected) in [
         (true, Account::anonymous(), [false, true, false, false]),
         (false, Account::anonymous(), [false, true, true, true]),

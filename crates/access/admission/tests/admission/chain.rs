@@ -61,6 +61,7 @@ async fn the_first_authenticator_that_recognizes_the_client_decides() {
     let admission =
         chained(vec![ChainEntry::external(ignoring.clone()), ChainEntry::users(), ChainEntry::external(last.clone())]);
     assert_eq!(of(&admission, "user0", "secret0").await.as_deref(), Ok("user0"));
+
     assert_eq!(
         of(&admission, "user0", "wrong").await,
         Err(AuthError::Rejected),
@@ -91,10 +92,12 @@ async fn unknown_credentials_are_rejected_and_absent_ones_may_be_accepted() {
     let admission = chained(ignoring());
     assert_eq!(of(&admission, "user0", "secret0").await, Err(AuthError::Rejected), "users are not in this chain");
     assert_eq!(mqtt(&admission, None, None, HERE).await, Err(AuthError::Rejected));
+
     let config = || AdmissionConfig { anonymous: true, ..AdmissionConfig::default() };
     let (_, admission) = chained_with(config(), ignoring());
     assert_eq!(of(&admission, "user0", "secret0").await, Err(AuthError::Rejected));
     assert_eq!(*mqtt(&admission, None, None, HERE).await.unwrap(), Account::anonymous());
+
     // Others are asked before: who shows a certificate presents no name either.
     let (_, admission) = chained_with(config(), vec![ChainEntry::users(), ChainEntry::external(accepts())]);
     assert_eq!(mqtt(&admission, None, None, HERE).await.unwrap().username, "external");
@@ -108,6 +111,7 @@ async fn failures_at_any_authenticator_count_and_blocked_clients_skip_the_chain(
     for _ in 0..2 {
         assert_eq!(of(&admission, "a", "b").await, Err(AuthError::Rejected));
     }
+
     assert!(matches!(of(&admission, "a", "b").await, Err(AuthError::TooManyFailures { .. })));
     assert_eq!(refusing.asked.load(Ordering::SeqCst), 2);
 }
@@ -127,6 +131,7 @@ async fn the_presented_certificate_is_attached_to_the_user() {
         not_before_s: 0,
         not_after_s: u64::MAX,
     });
+
     let presented = PresentedCredentials {
         client_id: "c",
         username: Some("user0"),
@@ -136,6 +141,7 @@ async fn the_presented_certificate_is_attached_to_the_user() {
         user_properties: &[],
         rejection: None,
     };
+
     for _verified_and_remembered in 0..2 {
         let account = admission.authenticate_mqtt(&presented).await.unwrap();
         assert_eq!(account.certificate.as_deref().unwrap().common_name.as_deref(), Some("c"));
@@ -149,8 +155,10 @@ async fn a_certificate_user_is_recognized_while_the_registration_is_valid() {
     let (users, admission) = admission(AdmissionConfig::default());
     let account = Account { registered_certificate: Some([7; 32]), ..Account::new("device-1", Role::Client) };
     assert!(!admission.account_exists(&account));
+
     users.certificates.lock().unwrap().push(vec![7; 32]);
     assert!(admission.account_exists(&account));
+
     users.set_available(false);
     users.certificates.lock().unwrap().clear();
     assert!(admission.account_exists(&account), "whoever cannot know ends nobody's connection");

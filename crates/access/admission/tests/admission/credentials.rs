@@ -28,10 +28,12 @@ async fn basic_credentials_are_right_wrong_absent_or_unknown() {
         (header("größe:pässwörd €"), "größe"),
         (header("empty:"), "empty"),
     ];
+
     for (header, username) in right {
         let account = basic(&admission, &header).await.unwrap();
         assert_eq!(*account, Account::stored_user(username, rollcall_contracts::Role::Client));
     }
+
     let wrong = [
         header("user0:secret1"),
         header("user0:secret0 "),
@@ -52,6 +54,7 @@ async fn basic_credentials_are_right_wrong_absent_or_unknown() {
         format!("Basic {}", STANDARD.encode(b"\xff\xfe:secret0")),
         String::new(),
     ];
+
     for header in wrong {
         assert_eq!(basic(&admission, &header).await, Err(AuthError::Rejected), "{header}");
         assert_eq!(admission.cached_basic(header.as_bytes()), None);
@@ -97,6 +100,7 @@ async fn verified_credentials_are_not_hashed_again() {
     let (_, admission) = admission(AdmissionConfig::default());
     let good = header("user0:secret0");
     assert_eq!(admission.cached_basic(good.as_bytes()), None);
+
     for _ in 0..3 {
         basic(&admission, &good).await.unwrap();
         mqtt(&admission, Some("user0"), Some(b"secret0"), HERE).await.unwrap();
@@ -115,6 +119,7 @@ async fn concurrent_logins_of_one_user_need_few_hashes() {
         storm.spawn(async move { mqtt(&admission, Some("user0"), Some(b"secret0"), HERE).await.is_ok() });
     }
     assert!(storm.join_all().await.into_iter().all(|right| right));
+
     let at_once = std::thread::available_parallelism().unwrap().get() as u64;
     assert!(admission.password_hashes() <= at_once, "{}", admission.password_hashes());
 }
@@ -179,9 +184,11 @@ async fn the_conformance_profile_accepts_any_credentials_or_none() {
         let account = mqtt(&admission, username, password, HERE).await.unwrap();
         assert_eq!(account.username, username.unwrap_or_default());
     }
+
     for value in ["Basic", "Bearer x"] {
         assert_eq!(basic(&admission, value).await.unwrap().username, "");
     }
+
     assert_eq!(basic(&admission, &header("who:ever")).await.unwrap().username, "who");
     assert!(admission.authenticate_basic(None, HERE).await.is_ok());
     assert_eq!(admission.password_hashes(), 0);

@@ -77,17 +77,21 @@ async fn a_failing_client_rarely_blocks_others_at_its_address() {
     let (users, admission) = admission(AdmissionConfig { auth_failures_per_minute: 1, ..AdmissionConfig::default() });
     let names: Vec<String> = (0..32).map(|number| format!("device-{number}")).collect();
     names.iter().for_each(|name| users.put(name, "secret0", Role::Client));
+
     let comes_in = async |name: &str, password: &[u8]| mqtt(&admission, Some(name), Some(password), HERE).await.is_ok();
     let (guessed_at, [early @ .., late]) = ("user0", names.as_chunks::<16>().0) else { panic!("32 names") };
     for name in early.iter().flatten() {
         assert!(comes_in(name, b"secret0").await);
     }
+
     assert!(!comes_in(guessed_at, b"wrong").await);
     assert!(!comes_in(guessed_at, b"secret0").await, "whoever has guessed too often waits");
+
     let mut kept_out = 0;
     for name in late {
         kept_out += usize::from(!comes_in(name, b"secret0").await);
     }
+
     // Names have their parts by chance: more than half of them share one of 64 hardly ever.
     assert!(kept_out < 8, "{kept_out} of 16 wait since somebody else has guessed");
 }
@@ -100,6 +104,7 @@ async fn failures_without_a_username_are_counted_by_client_id() {
         assert!(mqtt(&admission, Some(name), Some(b"secret0"), HERE).await.is_ok());
     }
     assert_eq!(mqtt(&admission, None, Some(b"guess"), HERE).await, Err(AuthError::Rejected));
+
     let again = mqtt(&admission, None, Some(b"guess"), HERE).await;
     assert!(matches!(again, Err(AuthError::TooManyFailures { .. })), "{again:?}");
 }
@@ -112,6 +117,7 @@ async fn a_device_that_retries_blocks_only_itself_but_guessing_across_names_is_l
     for attempt in 0..10 {
         assert_eq!(too_many(login("colon", "outdated").await), attempt >= 2);
     }
+
     assert_eq!(login("user0", "secret0").await, Ok(()));
     assert_eq!(login("second", "guess").await, Err(AuthError::Rejected));
     assert!(too_many(login("third", "guess").await));

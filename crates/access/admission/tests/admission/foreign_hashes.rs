@@ -56,10 +56,12 @@ async fn a_queued_upgrade_is_dropped_when_the_password_changes() {
 async fn a_user_that_did_not_fit_into_the_queue_is_queued_at_its_next_login() {
     let (users, [admission]) = nodes(AdmissionConfig::default());
     let queued = || std::iter::from_fn(|| admission.hash_upgrades().try_next()).count();
+
     for number in 0..=QUEUED_UPGRADES_MAX {
         import(&users, &number.to_string());
         assert!(logs_in(&admission, &number.to_string(), PASSWORD).await);
     }
+
     assert_eq!(queued(), QUEUED_UPGRADES_MAX);
     assert!(logs_in(&admission, &QUEUED_UPGRADES_MAX.to_string(), PASSWORD).await);
     assert_eq!(queued(), 1);
@@ -71,8 +73,10 @@ async fn without_a_verifier_key_a_cheap_hash_is_kept_and_only_gets_scram_keys() 
         admission(AdmissionConfig { scram: true, password_verifiers: true, ..AdmissionConfig::default() });
     import(&users, "dev");
     assert!(logs_in(&admission, "dev", PASSWORD).await);
+
     let ClusterChange::UpgradeHashes(upgrades) = admission.next_hash_upgrades().await else { panic!("a verifier") };
     assert_eq!(upgrades[0].upgraded.password_hash, upgrades[0].verified);
+
     users.set_scram_keys("dev", upgrades[0].upgraded.scram_keys.clone());
     assert!(logs_in(&admission, "dev", PASSWORD).await);
     assert!(admission.hash_upgrades().try_next().is_none());

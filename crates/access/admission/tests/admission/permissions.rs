@@ -31,8 +31,10 @@ fn without_policies_users_may_connect_and_use_all_but_reserved_topics() {
         for client_id in [None, Some("dev1")] {
             assert_eq!(admission.may_connect(&account, client_id, HERE), ConnectPermission::Allowed);
         }
+
         assert!(admission.is_action_allowed(&account, &PermissionRequest::publish("dev1", "home/1", HERE)));
         assert!(admission.is_action_allowed(&account, &PermissionRequest::subscribe("dev1", "home/#", HERE)));
+
         for topic in ["$events/client_connected", "$SYS/x"] {
             assert!(!admission.is_action_allowed(&account, &PermissionRequest::publish("dev1", topic, HERE)));
             assert_eq!(
@@ -51,12 +53,14 @@ fn policies_see_account_client_id_and_address_and_change_at_once() {
     let allowed = |client_id: Option<&str>, ip: &str| {
         admission.may_connect(&user0, client_id, ip.parse().unwrap()) == ConnectPermission::Allowed
     };
+
     let connect = Policy {
         username: Some("user*".into()),
         client_id: Some("dev*".into()),
         ip: Some("192.0.2.0/24".into()),
         ..policy("devices", Effect::Allow, Action::Connect)
     };
+
     let publish = Policy { resources: vec!["home/${ClientId}".into()], ..policy("own", Effect::Allow, Action::Pub) };
     users.set_policies(&[connect.clone(), publish]);
     assert!(allowed(Some("dev1"), "192.0.2.7"));
@@ -64,6 +68,7 @@ fn policies_see_account_client_id_and_address_and_change_at_once() {
     assert!(!allowed(Some("dev1"), "198.51.100.7"));
     assert!(!allowed(Some("other"), "192.0.2.7"));
     assert!(allowed(None, "192.0.2.7"));
+
     assert!(!allowed(None, "198.51.100.7"));
     assert_eq!(
         admission.may_connect(&account("else", Role::Admin), Some("dev1"), "192.0.2.7".parse().unwrap()),
@@ -83,6 +88,7 @@ fn policies_see_account_client_id_and_address_and_change_at_once() {
 fn in_the_conformance_profile_policies_do_not_apply() {
     let (users, admission) = admission(AdmissionConfig { conformance: true, ..AdmissionConfig::default() });
     users.set_policies(&[policy("nobody", Effect::Deny, Action::Connect)]);
+
     let nobody = account("", Role::Client);
     assert_eq!(admission.may_connect(&nobody, Some("x"), HERE), ConnectPermission::Allowed);
     assert!(admission.is_action_allowed(&nobody, &PermissionRequest::publish("x", "any/topic", HERE)));

@@ -23,6 +23,7 @@ fn quickest(charge: impl Fn()) -> Duration {
         }
         began.elapsed() / CHARGES
     };
+
     (0..ROUNDS).map(round).min().unwrap()
 }
 

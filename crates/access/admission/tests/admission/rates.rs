@@ -64,6 +64,7 @@ fn a_rejection_gives_the_retry_delay_in_milliseconds() {
         idle(Duration::from_millis(wait_ms));
         assert_eq!(admission.charge(1), Ok(()), "after {wait_ms} ms there is room");
     }
+
     let admission = with(1, 0);
     assert_eq!(admission.charge(0), Ok(()), "nothing asked is nothing refused");
 }
@@ -83,6 +84,7 @@ fn a_charge_above_the_burst_creates_debt_and_one_above_a_full_second_is_rejected
     assert!(admission.charge(111).is_err());
     assert_eq!(admission.charge(60), Ok(()));
     assert!(admission.charge(1).is_err(), "50 are owed");
+
     idle(Duration::from_millis(550));
     assert_eq!(admission.charge(1), Ok(()), "time has paid for them, though nobody asked");
     assert!(admission.charge(60).is_err(), "the last second had 61");
@@ -99,16 +101,19 @@ fn no_second_has_more_than_the_rate_and_its_burst_whatever_the_charges() {
         if sent - began > Duration::from_secs(4) {
             break;
         }
+
         if admission.charge(units).is_ok() {
             admitted.push((sent, Instant::now(), units));
         }
     }
+
     for (place, (first, ..)) in admitted.iter().enumerate() {
         let end = *first + Duration::from_secs(1);
         let within = admitted[place..].iter().filter(|(_, came, _)| *came <= end);
         let units: u32 = within.map(|(.., units)| units).sum();
         assert!(units <= 1_100, "{units} in one second");
     }
+
     let all: u32 = admitted.iter().map(|(.., units)| units).sum();
     assert!(all >= 3_000, "{all} in four seconds");
 }
@@ -120,8 +125,10 @@ fn after_a_raise_a_large_charge_waits_a_second_since_another_node_may_have_had_i
     admission.set_message_share(share(1_000));
     idle(Duration::from_millis(150));
     assert_eq!(admission.charge(50), Ok(()));
+
     idle(Duration::from_millis(100));
     assert!(admission.charge(1_000).is_err());
+
     idle(Duration::from_millis(1_000));
     assert_eq!(admission.charge(1_000), Ok(()));
 }
@@ -144,11 +151,14 @@ fn a_changed_share_keeps_its_debt_and_the_tokens_that_fit() {
     let admission = with(1_000, 10);
     admission.set_message_share(share(2_000));
     assert!((95..=110).contains(&saved(&admission)), "one is the price of looking, some come meanwhile");
+
     admission.set_message_share(share(1_000));
     assert!(saved(&admission) < 20, "nothing was saved up");
+
     let admission = with(1_000, 10);
     admission.set_message_share(share(100));
     assert!((10..=12).contains(&saved(&admission)));
+
     admission.charge_with_debt(500);
     admission.set_message_share(share(1_000));
     assert!(refused_for_ms(&admission) <= 1_000);
@@ -232,6 +242,7 @@ fn each_refusal_is_counted_by_kind() {
             && admission.charge(2).is_err()
             && admission.admit(RateLimitedPacket::Connects).is_err()
     );
+
     let text = recorder.handle().render();
     for line in [
         "rollcall_quota_limited_total{kind=\"messages\"} 2",
@@ -254,15 +265,18 @@ fn each_kind_of_packet_has_a_rate_of_its_own_and_is_counted_by_its_name() {
             unsubscribes_per_second: per_second(RateLimitedPacket::Unsubscribes),
             ..AdmissionConfig::default()
         };
+
         let (_, admission) = metrics::with_local_recorder(&recorder, || admission(config));
         for kind in RateLimitedPacket::ALL {
             assert_eq!(admission.admit(kind), Ok(()));
             assert_eq!(admission.admit(kind).is_err(), kind == packet, "{kind:?} of {packet:?}");
         }
         assert_eq!(admission.charge(1), Ok(()));
+
         admission.set_packet_share(packet, Share::NoGrant);
         assert_eq!(admission.admit(packet), Err(QuotaRefusal::NoGrant));
     }
+
     let text = recorder.handle().render();
     for packet in RateLimitedPacket::ALL {
         let line = format!("rollcall_quota_limited_total{{kind=\"{}\"}} 2", packet.name());

@@ -45,10 +45,12 @@ fn answer(username: &str, password: &str, challenge: &str) -> (String, String) {
     let parts: Vec<&str> = challenge.split(',').collect();
     let nonce = parts[0].strip_prefix("r=").unwrap();
     assert!(nonce.starts_with("abc") && nonce.len() >= 20, "{challenge}");
+
     let salt = STANDARD.decode(parts[1].strip_prefix("s=").unwrap()).unwrap();
     let iterations = parts[2].strip_prefix("i=").unwrap().parse().unwrap();
     let mut salted = [0; 32];
     pbkdf2_hmac::<Sha256>(password.as_bytes(), &salt, iterations, &mut salted);
+
     let client_key = hmac(&salted, b"Client Key");
     let without_proof = format!("c=biws,r={nonce}");
     let signed = format!("n={username},r=abc,{challenge},{without_proof}");
@@ -86,8 +88,10 @@ async fn scram_authenticates_both_sides_or_fails() {
 #[tokio::test]
 async fn a_user_without_keys_looks_like_one_that_does_not_exist() {
     let (_, _, scram) = world(AdmissionConfig::default());
+
     // `empty` is there, and its password is older than its keys would be.
     assert_eq!(exchange(&scram, "empty", "").await, Err(AuthError::Rejected));
+
     for username in ["empty", "nobody"] {
         let one = challenge(&mut *begin(&scram), username).await;
         let other = challenge(&mut *begin(&scram), username).await;
@@ -95,9 +99,11 @@ async fn a_user_without_keys_looks_like_one_that_does_not_exist() {
         assert_eq!(salt(&one), salt(&other), "the salt of a user does not change by itself");
         assert_ne!(one, other, "nonces do");
         assert!(one.ends_with(",i=15000"));
+
         // Another node, and the same after a new start; only another cluster has others.
         let (others, _, another_node) = world(AdmissionConfig::default());
         assert_eq!(salt(&challenge(&mut *begin(&another_node), username).await), salt(&one));
+
         others.set_cluster_id("another");
         assert_ne!(salt(&challenge(&mut *begin(&another_node), username).await), salt(&one));
     }
@@ -106,15 +112,18 @@ async fn a_user_without_keys_looks_like_one_that_does_not_exist() {
 #[tokio::test]
 async fn a_challenge_that_is_not_answered_counts_as_a_failure() {
     let (_, _, scram) = world(AdmissionConfig { auth_failures_per_minute: 2, ..AdmissionConfig::default() });
+
     // Nothing was learnt from these.
     for _ in 0..5 {
         let asked = begin(&scram).step(b"").await;
         assert_eq!(asked, AuthenticationStep::Continue(Vec::new()));
     }
     assert!(exchange(&scram, "user0", "secret0").await.is_ok());
+
     for username in ["user0", "nobody"] {
         challenge(&mut *begin(&scram), username).await;
     }
+
     let blocked = begin(&scram).step(b"n,,n=user0,r=abc").await;
     assert!(matches!(blocked, AuthenticationStep::Refused(AuthError::TooManyFailures { .. })), "{blocked:?}");
 }
@@ -125,11 +134,14 @@ async fn a_changed_password_or_role_applies_immediately() {
     let mut begun = begin(&scram);
     let challenge = challenge(&mut *begun, "user0").await;
     users.set_scram_keys("user0", Some(derive_scram_keys("secret0")));
+
     let (late, _) = answer("user0", "secret0", &challenge);
     assert_eq!(begun.step(late.as_bytes()).await, AuthenticationStep::Refused(AuthError::Rejected));
+
     let stored = rollcall_admission::UserSource::user(&*users, "user0").unwrap();
     users.replace(rollcall_cluster::User { role: Role::Operator, ..stored });
     assert_eq!(exchange(&scram, "user0", "secret0").await.unwrap().role, rollcall_contracts::Role::Operator);
+
     users.remove("user0");
     assert_eq!(exchange(&scram, "user0", "secret0").await, Err(AuthError::Rejected));
 }
@@ -141,9 +153,11 @@ async fn malformed_scram_messages_are_rejected() {
     for first in ["p=tls-unique,,n=user0,r=abc", "n,,n=user0", "user0\0secret0", "n,a=colon,n=user0,r=abc"] {
         assert_eq!(begin(&scram).step(first.as_bytes()).await, refused, "{first}");
     }
+
     assert_eq!(begin(&scram).step(&[0xff; 8]).await, refused);
     assert_eq!(begin(&scram).step(&[b'n'; 5000]).await, refused);
     assert_eq!(begin(&scram).step(b"").await, AuthenticationStep::Continue(Vec::new()), "asked for its first message");
+
     for change in [("c=biws", "c=eSws"), ("r=abc", "r=abd"), (",p=", ",p=A"), ("c=biws,", "")] {
         let mut exchange = begin(&scram);
         let challenge = challenge(&mut *exchange, "user0").await;
@@ -157,13 +171,17 @@ async fn malformed_scram_messages_are_rejected() {
 async fn scram_reports_throttling_and_an_unavailable_user_store() {
     let (users, _, scram) = world(AdmissionConfig { auth_failures_per_minute: 1, ..AdmissionConfig::default() });
     assert_eq!(exchange(&scram, "user0", "wrong").await, Err(AuthError::Rejected));
+
     let blocked = begin(&scram).step(b"n,,n=user0,r=abc").await;
     assert!(matches!(blocked, AuthenticationStep::Refused(AuthError::TooManyFailures { .. })), "{blocked:?}");
+
     let (_, _, scram_of_others) = world(AdmissionConfig::default());
     assert!(exchange(&scram_of_others, "user0", "secret0").await.is_ok());
+
     users.set_available(false);
     let (users, _, scram) = world(AdmissionConfig::default());
     users.set_available(false);
+
     let step = begin(&scram).step(b"n,,n=user0,r=abc").await;
     assert_eq!(step, AuthenticationStep::Refused(AuthError::Unavailable));
 }

@@ -58,10 +58,12 @@ impl Users {
             version: AtomicU64::new(1),
             available: AtomicBool::new(true),
         };
+
         for (name, password) in [("user0", "secret0"), ("colon", "se:cr:et"), ("größe", "pässwörd €"), ("empty", "")]
         {
             users.put(name, password, Role::Client);
         }
+
         Arc::new(users)
     }
 
@@ -224,5 +226,6 @@ pub(crate) async fn mqtt(
         user_properties: &[],
         rejection: None,
     };
+
     admission.authenticate_mqtt(&presented).await
 }

@@ -36,8 +36,10 @@ async fn a_known_device_passes_a_blocked_address_unless_its_own_password_is_bein
         node.verifiers().password_hashed(password.as_bytes(), &users.user(name).unwrap().password_hash);
         node.verifiers().password_stored(name);
     }
+
     users.store(node.verifiers().next_batch().await);
     assert_eq!(login(&node, "unknown", "guess").await, Err(AuthError::Rejected));
+
     for password in ["guess", "se:cr:et"] {
         assert!(matches!(login(&node, "colon", password).await, Err(AuthError::TooManyFailures { .. })));
     }

@@ -47,6 +47,7 @@ impl Flows {
         let settings = &self.remote.settings;
         let client = OAuthClient::new(ClientId::new(settings.client_id.clone().ok_or(SignInError::UnknownProvider)?));
         let Some(secret) = &settings.client_secret else { return Ok(client) };
+
         let methods = self.metadata.discovery.token_endpoint_auth_methods_supported.as_deref().unwrap_or_default();
         let auth_type = if methods.is_empty() || self.supports_auth_method("client_secret_basic") {
             AuthType::BasicAuth
@@ -56,6 +57,7 @@ impl Flows {
             let why = format!("the provider accepts no client_secret, only {methods:?}; register a public client");
             return Err(denied("provider_denied", why));
         };
+
         Ok(client.set_client_secret(ClientSecret::new(secret.clone())).set_auth_type(auth_type))
     }
 
@@ -84,18 +86,22 @@ impl Flows {
             .set_pkce_challenge(challenge)
             .add_extra_param("nonce", nonce(verifier.secret()))
             .url();
+
         Ok(CodeFlow { url: url.into(), state: state.into_secret(), verifier: verifier.into_secret() })
     }
 
     pub(super) async fn redeem_code(&self, callback: Callback) -> Result<Grant, SignInError> {
         let Callback { redirect_uri, code, verifier, issuer } = callback;
+
         // RFC 9207, 2.4.
         if issuer.is_none() && self.metadata.discovery.authorization_response_iss_parameter_supported == Some(true) {
             return Err(denied("wrong_issuer", "the callback lacks the iss parameter that the provider advertises"));
         }
+
         if let Some(other) = issuer.filter(|issuer| *issuer != self.remote.settings.issuer) {
             return Err(denied("wrong_issuer", format!("the callback is from another issuer, {other:?}")));
         }
+
         let client = self.client()?.set_token_uri(self.token_url()?).set_redirect_uri(redirect(&redirect_uri)?);
         let http = |request: HttpRequest| self.remote.send(self.remote.request(request));
         let nonce = nonce(&verifier);
@@ -171,14 +177,17 @@ impl Flows {
         let http = |request: HttpRequest| self.remote.send(self.remote.request(request));
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let mut request = client.exchange_device_code().add_scopes(self.scopes());
+
         if with_client_id {
             request = request.add_extra_param("client_id", client.client_id().as_str());
         }
+
         if with_pkce {
             request = request
                 .add_extra_param("code_challenge", challenge.as_str())
                 .add_extra_param("code_challenge_method", "S256");
         }
+
         let codes: StandardDeviceAuthorizationResponse = request.request_async(&http).await?;
         let complete_url = codes.verification_uri_complete().map(|url| url.secret().clone());
         Ok(DeviceFlow {
@@ -199,20 +208,24 @@ impl Flows {
         let codes: StandardDeviceAuthorizationResponse =
             serde_json::from_value(codes).map_err(|error| unavailable(error.to_string()))?;
         let client = self.client()?.set_token_uri(self.token_url()?);
+
         let http = |request: HttpRequest| self.remote.send(self.remote.request(request));
         let (sender, mut pauses) = mpsc::channel(1);
         let pause = |duration: Duration| {
             let _sent = sender.try_send(duration);
             pending::<()>()
         };
+
         let mut request = client.exchange_device_access_token(&codes);
         if let Some(verifier) = verifier {
             request = request.add_extra_param("code_verifier", verifier);
         }
+
         let tokens = tokio::select! {
             result = request.request_async(&http, pause, None) => result.map_err(provider_error)?,
             next = pauses.recv() => return Ok(DevicePoll::Pending { slow_down: next > Some(codes.interval()) }),
         };
+
         self.grant(&tokens, None).await.map(DevicePoll::Granted)
     }
 
@@ -221,27 +234,34 @@ impl Flows {
         let jwt = tokens.extra_fields().id_token.as_deref();
         let jwt =
             jwt.ok_or_else(|| denied("bad_token", "the provider returned no ID token; allow the scope openid"))?;
+
         // The provider itself sent this token, so an unknown key always justifies a fetch.
         let mut verified = self.remote.verify(jwt, settings.client_id.as_slice(), Duration::ZERO).await?;
         if verified.get("azp").is_some_and(|party| party.as_str() != settings.client_id.as_deref()) {
             return Err(denied("wrong_audience", "the ID token was issued to another client"));
         }
+
         if nonce.is_some_and(|nonce| !has_value(&verified, "nonce", nonce)) {
             return Err(denied("wrong_nonce", "the ID token belongs to another sign-in; sign in again"));
         }
+
         let mut claims = self.user_info(tokens).await?;
         let mut sources = ClaimSources::Complete;
+
         if self.metadata.discovery.userinfo_endpoint.is_some() && claims.get("sub") != verified.get("sub") {
             sources = ClaimSources::UserInfoRefused;
             claims.clear();
         }
+
         if verified.get("email").is_some_and(|email| claims.get("email") != Some(email)) {
             claims.remove("email_verified");
         }
+
         // Each source vouches only for its own address.
         if !verified.contains_key("email") {
             verified.remove("email_verified");
         }
+
         claims.extend(verified);
         token::grant(&self.remote.name, settings, &claims, sources)
     }

@@ -62,9 +62,11 @@ impl OpenIdConnect {
         let mut remotes = self.remotes.lock();
         let providers = self.providers.load_full();
         remotes.retain(|name, remote| providers.by_name.get(name) == Some(&remote.settings));
+
         if let Some(remote) = remotes.get(name) {
             return Ok(Arc::clone(remote));
         }
+
         let settings = providers.by_name.get(name).ok_or(SignInError::UnknownProvider)?;
         let remote = Arc::new(Remote::new(name, Arc::clone(settings), &self.proxies)?);
         remotes.insert(name.to_owned(), Arc::clone(&remote));
@@ -119,18 +121,21 @@ impl OpenIdConnect {
         let claims = token::unverified_claims(jwt)?;
         let providers = self.providers.load_full();
         let mut wrong_audience = None;
+
         let mut rejection = None;
         let mut accepted: Vec<String> = Vec::new();
         for (name, settings) in &providers.by_name {
             if !has_value(&claims, "iss", &settings.issuer) {
                 continue;
             }
+
             if token::check_parties(&claims, &settings.issuer, &settings.audiences).is_err() {
                 // The error names the audiences of all providers with this issuer.
                 accepted.extend_from_slice(&settings.audiences);
                 wrong_audience = token::check_parties(&claims, &settings.issuer, &accepted).err();
                 continue;
             }
+
             let remote = self.remote(name)?;
             match self.check_bearer(&remote, jwt).await {
                 // A rule of this provider might match, so a later provider must not decide.
@@ -139,6 +144,7 @@ impl OpenIdConnect {
                 result => return result,
             }
         }
+
         Err(rejection.or(wrong_audience).unwrap_or_else(|| {
             denied("wrong_issuer", format!("no provider has the token's issuer: {}", token::shown(&claims, "iss")))
         }))
@@ -197,10 +203,12 @@ impl SignInFlows for OpenIdConnect {
             Ok(metadata) => Flows { remote: Arc::clone(&remote), metadata },
             Err(error) => return Ok(vec![("issuer", Err(error))]),
         };
+
         let mut checks: Vec<SetupCheck> = vec![("issuer", Ok(format!("loaded the keys of {}", settings.issuer)))];
         if settings.rules.is_empty() {
             checks.push(("rules", Err(denied("no_matching_rule", "there is no rule, so every sign-in is rejected"))));
         }
+
         if settings.client_id.is_some() {
             let accepted = format!("accepted; its redirect URIs must include the console's address, {redirect_uri}");
             checks.push(("client", flows.test_client(redirect_uri).await.map(|()| accepted)));
@@ -208,15 +216,18 @@ impl SignInFlows for OpenIdConnect {
             let limit = "it starts; run `rollcall login` to test the confirmation in the browser too";
             checks.push(("device flow", started.map(|_| limit.to_owned())));
         }
+
         if !settings.audiences.is_empty() {
             let distinct = self.reject_device_audience(&settings.audiences);
             checks.push(("audiences", distinct.map(|()| "devices use none of them".to_owned())));
         }
+
         if let Some(jwt) = jwt {
             let describe =
                 |grant: Grant| format!("{} gets role {}{}", grant.person.name, grant.role.name(), grant.restriction);
             checks.push(("JWT", self.check_bearer(&remote, jwt.trim()).await.map(describe)));
         }
+
         Ok(checks)
     }
 }

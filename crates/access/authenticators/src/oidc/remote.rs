@@ -81,6 +81,7 @@ impl Remote {
         {
             return result.clone();
         }
+
         let result = self.fetch().await;
         match &result {
             Ok(metadata) => self.cached.store(Some(Arc::clone(metadata))),
@@ -89,6 +90,7 @@ impl Remote {
             }
             Err(_) => {}
         }
+
         *last = Some((Instant::now(), result.clone()));
         result
     }
@@ -110,6 +112,7 @@ impl Remote {
         let header = token::header(jwt)?;
         let key_id = header.kid.as_deref();
         let algorithm = header.alg;
+
         let cached = self.metadata().await?;
         let mut claims = cached.keys.verify(jwt, key_id, algorithm);
         if claims.is_none() {
@@ -118,6 +121,7 @@ impl Remote {
                 claims = fetched.keys.verify(jwt, key_id, algorithm);
             }
         }
+
         let claims = claims.ok_or_else(|| {
             denied("bad_signature", format!("no {algorithm:?} key of provider {} verifies the token", self.name))
         })?;
@@ -167,6 +171,7 @@ impl Remote {
         if status.is_server_error() || status.as_u16() == 429 {
             return Err(unavailable(format!("{} responded with status {}", response.url(), status.as_u16())));
         }
+
         let body = outbound::read_body(response, SET_BYTES_MAX).await.ok_or_else(|| {
             unavailable(format!("the provider's response is truncated or larger than {SET_BYTES_MAX} bytes"))
         })?;

@@ -45,6 +45,7 @@ pub(super) fn header(jwt: &str) -> Result<Header, SignInError> {
     if has_critical_extensions(jwt) {
         return Err(denied("bad_token", "the token's header lists critical extensions"));
     }
+
     match decode_header(jwt) {
         Ok(header) if !matches!(header.alg, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) => Ok(header),
         _ => Err(denied("wrong_algorithm", format!("the token's algorithm is {algorithm}; use one such as RS256"))),
@@ -55,13 +56,16 @@ pub(super) fn check_parties(claims: &Claims, issuer: &str, audiences: &[String])
     if claims.get("iss").and_then(Value::as_str) != Some(issuer) {
         return Err(denied("wrong_issuer", format!("the token's issuer is {}, not {issuer:?}", shown(claims, "iss"))));
     }
+
     if audiences.is_empty() {
         return Err(denied("wrong_audience", "the provider accepts no bearer tokens; set its audiences"));
     }
+
     if !audiences.iter().any(|audience| has_value(claims, "aud", audience)) {
         let why = format!("the token's audience is {}, and the accepted ones are {audiences:?}", shown(claims, "aud"));
         return Err(denied("wrong_audience", why));
     }
+
     Ok(())
 }
 
@@ -86,11 +90,13 @@ pub(super) fn check_times(claims: &Claims, now_s: u64) -> Result<(), SignInError
     if now_s >= expires_at.saturating_add(CLOCK_SKEW_S) {
         return Err(denied("token_expired", format!("the token expired {} s ago", now_s - expires_at)));
     }
+
     let early_s = time("nbf")?.max(time("iat")?).unwrap_or_default().saturating_sub(now_s);
     if early_s > CLOCK_SKEW_S {
         let why = format!("the token becomes valid in {early_s} s; check the clocks of the node and the provider");
         return Err(denied("token_not_yet_valid", why));
     }
+
     Ok(())
 }
 

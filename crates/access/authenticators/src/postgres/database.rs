@@ -101,10 +101,12 @@ impl LoginDatabase {
             Some(limit) => (Sizing::Fixed, limit.get().into()),
             None => (Sizing::Logins, settings.connections_max),
         };
+
         let layout = settings.layout;
         if layout != TableLayout::Vernemq && !settings.mountpoint.is_empty() {
             return Err(SetupError::new("mountpoint needs layout = \"vernemq\""));
         }
+
         let hash_format = HashFormat::parse(&settings.password_hash).ok_or_else(|| {
             SetupError(format!(
                 "password_hash {:?} is not supported; use \"auto\", \"plain\", or a form such as \"salt,sha256\" or \
@@ -112,6 +114,7 @@ impl LoginDatabase {
                 settings.password_hash
             ))
         })?;
+
         let login = settings.query("login_query", &settings.login_query, Some(layout.login_query()))?;
         let acl = settings.query("acl_query", &settings.acl_query, layout.acl_query())?;
         let only_allows = layout == TableLayout::Vernemq || (layout == TableLayout::GoAuth && acl.is_some());
@@ -158,14 +161,17 @@ impl LoginDatabase {
             Some(acl) => statements.push(acl.bind(presented, &self.mountpoint, 0)),
             None => {}
         }
+
         let mut results = self.run(statements).await?.into_iter();
         let login = results.next().ok_or_else(|| LoginError::Unavailable("a query returned no result".to_owned()))?;
         let superuser = self.superuser.as_ref().and_then(|_| results.next());
         let mut found = ClientRows { login, superuser, acl: results.collect() };
+
         if self.layout == TableLayout::Vernemq {
             self.retain_mountpoint(&self.login, &mut found.login)?;
             self.acl.iter().zip(&mut found.acl).try_for_each(|(query, acl)| self.retain_mountpoint(query, acl))?;
         }
+
         Ok(found)
     }
 
@@ -179,6 +185,7 @@ impl LoginDatabase {
         } else if !query.uses(Field::Mountpoint) && !result.rows.is_empty() {
             return Err(LoginError::Unavailable(MIXED_MOUNTPOINTS.to_owned()));
         }
+
         Ok(())
     }
 
@@ -205,10 +212,12 @@ impl LoginDatabase {
         let permit = permit.map_err(|_| LoginError::Unavailable("the database does not respond".to_owned()))?;
         let permit = permit.ok_or(LoginError::Busy(OVERLOADED))?;
         statements.insert(0, Statement::new(SET_TIMEOUT, vec![Some(self.timeout.as_millis().to_string())]));
+
         let pool = Arc::clone(&self.pool);
         let queue = Arc::clone(&self.queue);
         let timeout = self.timeout;
         let (sender, receiver) = oneshot::channel();
+
         let mut tasks = self.tasks.lock().await;
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
@@ -216,6 +225,7 @@ impl LoginDatabase {
             drop(permit);
         });
         drop(tasks);
+
         let results: Result<Vec<Rows>, Error> = receiver.await.unwrap_or(Err(Error::Timeout));
         self.duration.record(began.elapsed());
         results.map(|results| results.into_iter().skip(1).collect()).map_err(|error| match error {
@@ -242,6 +252,7 @@ impl LoginDatabase {
         {
             return Ok(Account { superuser: true, ..account });
         }
+
         // In the other two layouts, a placeholder is always one topic level.
         let spans_levels = matches!(self.layout, TableLayout::Emqx5 | TableLayout::GoAuth);
         let by_username = self.login.uses(Field::Username);
@@ -254,6 +265,7 @@ impl LoginDatabase {
             is_username_checked: spans_levels && by_username && !by_client_id,
             is_client_id_checked: spans_levels && by_client_id && !by_username,
         });
+
         match (self.layout, found.acl.as_slice()) {
             (TableLayout::Vernemq, []) => permissions.read_vernemq(login, &self.mountpoint),
             (_, []) => Ok(()),
@@ -265,6 +277,7 @@ impl LoginDatabase {
             (TableLayout::GoAuth, [read, write, subscribe]) => permissions.read_go_auth([read, write, subscribe]),
             (TableLayout::GoAuth, [acl, ..]) => permissions.read_go_auth([acl; 3]),
         }?;
+
         Ok(Account { own_rules: permissions.compile(self.denies_unmatched)?.map(Arc::new), ..account })
     }
 }

@@ -69,6 +69,7 @@ impl PostgresAuthenticator {
             presented.explain(format!("{NO_ROW}: {why}"));
             return Ok(AuthenticationResult::NotApplicable);
         }
+
         let found = found?;
         if found.login.rows.is_empty() {
             presented.explain(match self.database.layout {
@@ -77,12 +78,14 @@ impl PostgresAuthenticator {
             });
             return Ok(AuthenticationResult::NotApplicable);
         }
+
         for stored in self.stored_passwords(&found.login)? {
             if self.verify(presented, &stored).await? {
                 let account = self.database.account(presented, &found, stored.row)?;
                 return Ok(AuthenticationResult::Accepted(Arc::new(self.with_login(account, presented, &stored))));
             }
         }
+
         Ok(presented.refuse("the password does not match the one in PostgreSQL"))
     }
 
@@ -94,12 +97,14 @@ impl PostgresAuthenticator {
             let is_positional = matches!(layout, TableLayout::Emqx4 | TableLayout::GoAuth) && row.width() <= 2;
             let hash = row.position("password_hash").or(row.position("password")).or(is_positional.then_some(0));
             let Some(hash) = row.bytes(hash.ok_or_else(|| row.missing("password_hash"))?) else { continue };
+
             let salt = row.position("salt").or((is_positional && row.position("is_superuser").is_none()).then_some(1));
             let salt = salt.and_then(|position| row.bytes(position)).unwrap_or_default();
             let hash =
                 String::from_utf8(hash).map_err(|_| LoginError::Invalid("the password hash is not text".to_owned()))?;
             passwords.push(StoredPassword { row, hash, salt });
         }
+
         Ok(passwords)
     }
 
@@ -121,12 +126,14 @@ impl PostgresAuthenticator {
             }
             Err(error) => return Err(LoginError::Invalid(format!("{error} (auth.postgres.password_hash)"))),
         };
+
         let is_cheap = hashes.iter().all(|hash| hash.cost() == HashCost::Negligible);
         let password = password.to_vec();
         let compare = move || hashes.iter().any(|hash| hash.verify(&password));
         if is_cheap {
             return Ok(compare());
         }
+
         self.hashing
             .verify(presented, &stored.key(), Box::new(compare))
             .await
@@ -146,6 +153,7 @@ impl PostgresAuthenticator {
         let needed = PresentedCredentials { password, certificate, user_properties: &[], ..*presented };
         let origin =
             if password.is_some() || certificate.is_some() { AccountOrigin::Service } else { AccountOrigin::Database };
+
         Account {
             origin,
             login: Some(Arc::new(SavedLogin::new(self.name(), &needed, Some(stored.digest())))),
@@ -162,6 +170,7 @@ impl PostgresAuthenticator {
         let Some(stored) = same.or(passwords.first()) else {
             return Ok(ReloadedLogin::Revoked("PostgreSQL no longer has the login".to_owned()));
         };
+
         match self.database.account(&presented, &found, stored.row) {
             Ok(account) if same.is_some() => Ok(ReloadedLogin::Valid(Arc::new(account))),
             Ok(account) => Ok(ReloadedLogin::PasswordChanged(Arc::new(account))),
@@ -180,6 +189,7 @@ impl PostgresAuthenticator {
             }
             _ => self.database.queue.clear_error(),
         }
+
         result
     }
 }
@@ -197,6 +207,7 @@ impl Authenticator for PostgresAuthenticator {
         if !self.database.applies_to(presented) {
             return Ok(AuthenticationResult::NotApplicable);
         }
+
         self.record_health(self.log_in(presented).await).or_else(|error| match error {
             LoginError::Invalid(why) | LoginError::WrongType(why) => {
                 Ok(presented.refuse(format!("PostgreSQL login: {why}")))

@@ -21,9 +21,11 @@ pub(super) fn parse_modifiers(json: Value, actions: &[Action], mountpoint: &str)
     if matches!(json.to_string().as_str(), "null" | "{}" | "[]") {
         return Ok(None);
     }
+
     if let Some(other) = json.get("mountpoint").and_then(Value::as_str).filter(|other| *other != mountpoint) {
         return Err(format!("cannot publish to the mountpoint {other:?}, because this cluster serves {mountpoint:?}"));
     }
+
     let modifier = if actions.contains(&Action::Pub) { for_publish(json) } else { for_subscribe(json) };
     modifier.map(Some)
 }
@@ -38,6 +40,7 @@ fn for_publish(json: Value) -> Result<Modifier, String> {
             return Err(format!("the topic {topic:?} must not start with $"));
         }
     }
+
     Ok(Modifier::Publish(MessageChanges { topic, payload, qos: qos.map(parse_qos).transpose()?, retain }))
 }
 
@@ -46,11 +49,13 @@ fn for_subscribe(json: Value) -> Result<Modifier, String> {
     if pairs.len() > FILTERS_MAX {
         return Err(format!("an entry can have at most {FILTERS_MAX} filters"));
     }
+
     let mut filters = Vec::with_capacity(pairs.len());
     for (filter, qos) in pairs {
         check_topic_filter(&filter).map_err(|error| format!("{filter:?}: {error}"))?;
         filters.push((filter, parse_qos(qos)?));
     }
+
     Ok(Modifier::Subscribe(filters))
 }
 

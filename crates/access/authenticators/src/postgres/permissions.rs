@@ -70,11 +70,13 @@ impl<'a> Permissions<'a> {
                 "deny" => Effect::Deny,
                 other => return Err(invalid("permission", other)),
             };
+
             match Self::emqx5_rule(row, effect) {
                 Ok(policy) => self.add(policy, self.topics.with_variables(row.required("topic")?, ""))?,
                 Err(error) => skip_if_allowing(effect, error)?,
             }
         }
+
         Ok(())
     }
 
@@ -85,18 +87,21 @@ impl<'a> Permissions<'a> {
             "all" => BOTH,
             other => return Err(invalid("action", other)),
         };
+
         let retain = match row.optional("retain").trim() {
             "" | "all" => RetainCondition::Both,
             "1" | "t" | "true" => RetainCondition::Retained,
             "0" | "f" | "false" => RetainCondition::NotRetained,
             other => return Err(invalid("retain", other)),
         };
+
         let mut policy = Policy { retain, ..rule(effect, actions) };
         let qos = row.optional("qos").trim_matches(['{', '}', '[', ']', ' ']);
         if !qos.is_empty() {
             let levels = qos.split(',').map(|level| level.trim().parse::<u8>().map_err(|_| invalid("qos", qos)));
             policy.qos = levels.collect::<Result<_, _>>()?;
         }
+
         Ok(policy)
     }
 
@@ -106,17 +111,20 @@ impl<'a> Permissions<'a> {
             if row.width() != 6 {
                 return Err(row.missing("allow, ipaddr, username, clientid, access, topic"));
             }
+
             let [allow, address, username, client_id, access, topic] = std::array::from_fn(|position| row.at(position));
             let is_for_all = username == "$all";
             let differs = |wanted: &str, value: &str| !wanted.is_empty() && wanted != value;
             if !is_for_all && (differs(username, self.topics.username) || differs(client_id, self.topics.client_id)) {
                 continue;
             }
+
             let effect = match allow {
                 "1" | "t" => Effect::Allow,
                 "0" | "f" => Effect::Deny,
                 other => return Err(invalid("allow", other)),
             };
+
             let actions = match access {
                 "1" => SUBSCRIBE,
                 "2" => PUBLISH,
@@ -126,9 +134,11 @@ impl<'a> Permissions<'a> {
                     continue;
                 }
             };
+
             let ip = (!is_for_all && !address.is_empty()).then(|| address.to_owned());
             self.add(Policy { ip, ..rule(effect, actions) }, self.topics.with_variables(topic, ""))?;
         }
+
         self.rules.reverse();
         Ok(())
     }
@@ -141,18 +151,22 @@ impl<'a> Permissions<'a> {
                     serde_json::from_str(json).map_err(|error| LoginError::Invalid(format!("{column}: {error}")))?
                 }
             };
+
             for entry in entries {
                 let modifier = parse_modifiers(entry.modifiers, actions, mountpoint)
                     .map_err(|error| LoginError::Invalid(format!("modifiers in {column}: {error}")))?;
                 let mut policy = rule(Effect::Allow, actions);
                 policy.qos.retain(|qos| entry.max_qos.is_none_or(|max| *qos <= max));
+
                 if entry.allowed_retain == Some(false) {
                     policy.retain = RetainCondition::NotRetained;
                 }
+
                 let pattern = self.topics.with_variables(&entry.pattern, mountpoint);
                 self.add(Entry { policy, payload_bytes_max: entry.max_payload_size, modifier }, pattern)?;
             }
         }
+
         Ok(())
     }
 
@@ -163,13 +177,16 @@ impl<'a> Permissions<'a> {
             .map(|result| rows(result).map(|row| topics.with_variables(row.at(0), "")).collect::<BTreeSet<String>>());
         let mut receive = &read & &subscribe;
         let read = &read - &receive;
+
         let subscribe = &subscribe - &receive;
         if read.len() * subscribe.len() > INTERSECTIONS_MAX {
             return Err(LoginError::Invalid("too many topics have only one of read and subscribe access".to_owned()));
         }
+
         for one in &read {
             receive.extend(subscribe.iter().filter_map(|other| topics.intersection(one, other)));
         }
+
         for pattern in write.union(&receive) {
             let actions = match (write.contains(pattern), receive.contains(pattern)) {
                 (true, true) => BOTH,
@@ -178,6 +195,7 @@ impl<'a> Permissions<'a> {
             };
             self.add(rule(Effect::Allow, actions), pattern.clone())?;
         }
+
         Ok(())
     }
 
@@ -189,11 +207,13 @@ impl<'a> Permissions<'a> {
             Err(error) => return skip_if_allowing(entry.policy.effect, error),
         };
         self.topic_bytes += resource.len();
+
         if self.rules.len() >= RULES_MAX || self.topic_bytes > TOPIC_BYTES_MAX {
             return Err(LoginError::Invalid(format!(
                 "a client can have {RULES_MAX} rules, with {TOPIC_BYTES_MAX} bytes of topics"
             )));
         }
+
         entry.policy.name = format!("acl[{}]", self.rules.len());
         entry.policy.resources = vec![resource];
         self.rules.push(entry);
@@ -208,10 +228,12 @@ impl<'a> Permissions<'a> {
                 replacements.extend(filters.iter().cloned());
             }
         }
+
         for (filter, qos) in &replacements {
             let filter = split_shared(filter).map_or(filter.as_str(), |(_, filter)| filter);
             self.add(Policy { qos: (0..=*qos as u8).collect(), ..rule(Effect::Allow, SUBSCRIBE) }, filter.to_owned())?;
         }
+
         Ok(())
     }
 
@@ -221,11 +243,13 @@ impl<'a> Permissions<'a> {
         if denies_unmatched {
             self.rules.push(Entry::from(Policy { name: "no_match".to_owned(), ..rule(Effect::Deny, BOTH) }));
         }
+
         if self.rules.iter().filter_map(|entry| entry.payload_bytes_max).collect::<BTreeSet<_>>().len()
             > PAYLOAD_LIMITS_MAX
         {
             return Err(LoginError::Invalid(format!("max_payload_size has more than {PAYLOAD_LIMITS_MAX} values")));
         }
+
         (!self.rules.is_empty()).then(|| compile_by_size(self.rules)).transpose()
     }
 }
@@ -244,6 +268,7 @@ fn compile_by_size(mut rules: Vec<Entry>) -> Result<CredentialRules, LoginError>
         rules.retain(|entry| !is_skipped(&entry.policy));
         compile(&rules)
     })?;
+
     let compiled =
         compiled.with_fall_through().with_modifiers(rules.iter().map(|entry| entry.modifier.clone()).collect());
     let Some(smallest) = rules.iter().filter_map(|entry| entry.payload_bytes_max).min() else { return Ok(compiled) };

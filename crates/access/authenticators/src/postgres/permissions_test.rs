@@ -28,6 +28,7 @@ fn read(layout: TableLayout, client_id: &str, tables: &[&str]) -> Result<Credent
         TableLayout::Vernemq => permissions.read_vernemq(rows(&tables[0]).next().unwrap(), ""),
         TableLayout::GoAuth => permissions.read_go_auth([&tables[0], &tables[1], &tables[2]]),
     }?;
+
     Ok(permissions.compile(true)?.unwrap())
 }
 
@@ -61,6 +62,7 @@ fn the_first_row_of_emqx_5_decides() {
         allow|subscribe|eq t/#||
         allow|all|star/*||
         allow|all|low|0|";
+
     let denied = ["pub ada/secret", "retain ada/x", "sub t/a", "pub star/x", "pub low"];
     assert_decides(
         &read(TableLayout::Emqx5, "c", &[acl]).unwrap(),
@@ -78,6 +80,7 @@ fn the_last_row_of_emqx_4_decides_if_all_its_conditions_hold() {
         0||ada|other|2|a
         1|192.0.2.0/24|||1|near
         1|198.51.100.1|ada||1|far";
+
     assert_decides(
         &read(TableLayout::Emqx4, "c", &[acl]).unwrap(),
         "c",
@@ -147,6 +150,7 @@ fn an_invalid_allow_row_does_not_lock_the_client_out() {
         allow|all|${zone}|
         allow|all|*/#|
         allow|all|good|";
+
     let emqx4 = "allow|ipaddr|username|clientid|access|topic
         1||$all||4|a
         1|nowhere|ada||3|a

@@ -46,13 +46,16 @@ impl Query {
                 sql.push_str(token);
                 continue;
             };
+
             // As in the other brokers, each named placeholder has its own type, and each number has one.
             let earlier = parameters.iter().position(|known| *known == field).filter(|_| matches!(token, "$1" | "$2"));
             if earlier.is_none() {
                 parameters.push(field);
             }
+
             sql += &format!("${}", earlier.map_or(parameters.len(), |index| index + 1));
         }
+
         Ok(Query { sql: sql.into(), parameters })
     }
 
@@ -72,6 +75,7 @@ impl Query {
             Field::Mountpoint => Some(mountpoint.to_owned()),
             Field::Access => Some(access.to_string()),
         };
+
         Statement::new(Arc::clone(&self.sql), self.parameters.iter().map(value).collect())
     }
 }
@@ -83,6 +87,7 @@ fn token_bytes(text: &str) -> Option<usize> {
             return Some(open.len() + inner.find(close)? + close.len());
         }
     }
+
     match text.strip_prefix('$') {
         Some(rest) => Some(1 + rest.bytes().take_while(u8::is_ascii_digit).count()),
         None if text.starts_with("--") => Some(text.find('\n').unwrap_or(text.len())),
@@ -95,6 +100,7 @@ fn placeholder(token: &str, layout: TableLayout) -> Result<Option<Field>, String
     if let Some((_, field)) = NAMES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
         return Ok(Some(*field));
     }
+
     let is_numbered = token.strip_prefix('$').is_some_and(|number| number.parse::<u32>().is_ok());
     Ok(Some(match (layout, token) {
         (TableLayout::Emqx4, "'%u'") | (TableLayout::GoAuth, "$1") => Field::Username,

@@ -35,6 +35,7 @@ impl Topics<'_> {
                     "%m" if self.layout == TableLayout::Vernemq => mountpoint,
                     _ => level,
                 });
+
                 levels.collect::<Vec<_>>().join("/")
             }
         }
@@ -47,14 +48,17 @@ impl Topics<'_> {
             let is_plain = !literal.contains(['+', '#', '*', '{', ' ']);
             return Ok(Some(if is_plain { literal.to_owned() } else { pattern }));
         }
+
         if effect == Effect::Deny {
             return Ok(Some(pattern));
         }
+
         // A client that chooses the id `other/x` must not get a part of the topics of `other`.
         let lower = pattern.to_ascii_lowercase();
         let escapes = |variable: &str, value: &str, is_checked: bool| {
             !is_checked && value.contains('/') && lower.contains(variable)
         };
+
         // As in the other brokers, a malformed filter matches nothing.
         if check_topic_filter(&pattern).is_err()
             || escapes(USERNAME, self.username, self.is_username_checked)
@@ -62,6 +66,7 @@ impl Topics<'_> {
         {
             return Ok(None);
         }
+
         // In the other brokers `*` is plain text, and a pattern cannot escape it.
         match (pattern.contains('*'), pattern.contains(['+', '#', '{'])) {
             (false, _) => Ok(Some(pattern)),

@@ -21,6 +21,7 @@ fn a_malformed_token_gets_its_cause() {
 #[test]
 fn fuzzed_device_tokens_verify_only_with_the_signed_client_id_and_expiry() {
     assert!(DeviceToken::parse(TOKEN.as_bytes()).unwrap().is_signed_with(KEY));
+
     let target = Target { name: "fuzzed_device_tokens", examples: &[TOKEN.into()], bytes_max: 200, cases: 20_000 };
     run(target, |input| match DeviceToken::parse(input) {
         Ok(token) if token.is_signed_with(KEY) => match (token.client_id().as_deref(), token.expires_at_s) {

@@ -64,6 +64,7 @@ async fn the_http_response_decides_the_login() {
         (200, r#"{"result": "allow", "is_superuser": "yes"}"#, false, "cannot say"),
     ] {
         server.answer(Answer::Json(status, body.into()));
+
         let verdict = ask(&http).await;
         let said = match &verdict {
             Ok(AuthenticationResult::Accepted(account)) => {
@@ -77,6 +78,7 @@ async fn the_http_response_decides_the_login() {
         };
         assert_eq!(said, expected, "{status} {body}");
     }
+
     server.answer(Answer::Raw(b"HTTP/1.1 200 X\r\ncontent-length: 19\r\n\r\n{\"result\": \"allow\"}".to_vec()));
     assert_eq!(ask(&http).await, Err(AuthenticatorUnavailable), "without application/json it is no answer");
 }
@@ -88,12 +90,14 @@ async fn a_slow_down_or_endless_response_is_unavailable_and_allows_fallback() {
         let server = Server::start(Answer::Silence).await;
         server.url("/")
     };
+
     let endless = b"HTTP/1.1 200 X\r\ncontent-type: application/json\r\ntransfer-encoding: chunked\r\n\r\n20000\r\n";
     let endless = [&endless[..], &vec![b' '; 0x20000], b"\r\n0\r\n\r\n"].concat();
     let broken = b"HTTP/1.1 200 X\r\ncontent-type: application/json\r\ncontent-length: 90\r\n\r\n{".to_vec();
     let short = Duration::from_millis(80);
     let impatient = HttpSettings { connect_timeout: short, response_timeout: short, ..settings(server.url("/")) };
     let refusing = made(&impatient);
+
     let ignoring = made(&HttpSettings { outage_policy: OutagePolicy::Ignore, ..impatient });
     for answer in [
         Answer::Silence,
@@ -108,6 +112,7 @@ async fn a_slow_down_or_endless_response_is_unavailable_and_allows_fallback() {
         assert_eq!(ask(&ignoring).await, Ok(AuthenticationResult::NotApplicable), "{answer:?}");
     }
     assert_eq!(ask(&made(&settings(gone))).await, Err(AuthenticatorUnavailable));
+
     // It comes back.
     server.answer(Answer::After(Duration::from_millis(20), ALLOW.into()));
     assert!(matches!(ask(&made(&settings(server.url("/")))).await, Ok(AuthenticationResult::Accepted(_))));
@@ -198,8 +203,10 @@ async fn concurrent_requests_and_their_queue_time_are_limited() {
         }
         asking.join_all().await
     };
+
     assert!(ask_all(8).await.into_iter().all(|verdict| matches!(verdict, Ok(AuthenticationResult::Accepted(_)))));
     assert_eq!(server.most_at_once(), 2);
+
     server.answer(Answer::Silence);
     assert!(ask_all(8).await.into_iter().all(|verdict| verdict == Err(AuthenticatorUnavailable)));
     assert_eq!(server.most_at_once(), 2);
@@ -212,6 +219,7 @@ fn invalid_http_settings_are_rejected_with_a_remedy() {
         change(&mut settings);
         HttpAuthenticator::new(&settings).map(drop).unwrap_err().to_string()
     };
+
     for (change, says) in [
         (&(|s: &mut HttpSettings| s.url = "http://${ClientId}/".into()) as &dyn Fn(&mut HttpSettings), "URL"),
         (&|s: &mut HttpSettings| s.url = "http://host${ClientId}/".into(), "after the host"),
@@ -233,26 +241,32 @@ async fn restrictions_apply_or_the_client_is_rejected() {
         server.answer(Answer::Json(200, json!({"result": "allow", "acl": acl, "expire_at": expire_at}).to_string()));
         ask(&http).await.unwrap()
     };
+
     let deny = |topic| json!([{"permission": "deny", "action": "all", "topic": topic}]);
     let AuthenticationResult::Accepted(account) = login(deny("eq a/b"), json!(9e9)).await else { panic!("rejected") };
     assert_eq!(account.own_rules.as_ref().unwrap().subscription_policies()[0].resources, ["a/b"]);
     assert!(account.own_rules.as_ref().unwrap().falls_through());
     assert_eq!(account.expires_at_ms, Some(9_000_000_000_000));
+
     let result = login(json!([]), json!("")).await;
     assert!(matches!(result, AuthenticationResult::Accepted(account) if account.own_rules.is_none()));
+
     let quoted = json!([{"permission": "allow", "action": "pub", "topic": "a", "qos": "0,1", "retain": "all"}]);
     for acl in [deny("eq #"), json!({"pub": ["a"], "sub": null}), quoted] {
         let result = login(acl, json!("9000000000")).await;
         assert!(matches!(result, AuthenticationResult::Accepted(account) if account.own_rules.is_some()));
     }
     assert_eq!(login(Value::Null, json!(1)).await, AuthenticationResult::Expired);
+
     for acl in [json!({"deny": ["a"]}), json!({"pub": 1}), json!([{}])] {
         assert_eq!(login(acl, Value::Null).await, AuthenticationResult::Refused);
     }
+
     for (expire_at, expected) in [(0, None), (9_000_000_000_000_u64, Some(9_000_000_000_000))] {
         let result = login(Value::Null, json!(expire_at)).await;
         assert!(matches!(result, AuthenticationResult::Accepted(account) if account.expires_at_ms == expected));
     }
+
     for expire_at in [json!("soon"), json!(-1), json!(1.9e15)] {
         assert_eq!(login(Value::Null, expire_at).await, AuthenticationResult::Refused);
     }

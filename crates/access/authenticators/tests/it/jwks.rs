@@ -38,6 +38,7 @@ fn fetching(url: String, refresh_interval: Duration, min_interval: Duration) -> 
     let mut keeping = JoinSet::new();
     let kept = keys.clone();
     keeping.spawn(async move { kept.run_refresh_loop().await });
+
     let jwt = Jwt::new("jwks", KeySource::Fetched(keys), rules(TokenField::Password, &[]));
     Fetching { jwt, _keeping: keeping }
 }
@@ -79,9 +80,11 @@ async fn an_unknown_key_id_triggers_a_rate_limited_refetch() {
     let server = Server::start(Answer::Json(200, set(&[(&old, "old")]))).await;
     let fetching = fetching(server.url("/keys"), Duration::from_secs(3600), Duration::from_millis(200));
     fetching.until_accepted(&token(&old, Some("old"))).await;
+
     server.answer(Answer::Json(200, set(&[(&old, "old"), (&new, "new")])));
     fetching.until_accepted(&token(&new, Some("new"))).await;
     fetching.until_accepted(&token(&old, Some("old"))).await;
+
     let before = server.requests().len();
     for _ in 0..100 {
         assert_eq!(fetching.verdict(&token(&p256(), Some("nobody's"))).await, Ok(AuthenticationResult::NotApplicable));
@@ -98,8 +101,10 @@ async fn the_last_good_key_set_is_kept_and_logins_are_unavailable_before_the_fir
     let fetching = fetching(server.url("/"), every, apart);
     let token = token(&signer, Some("a"));
     assert_eq!(fetching.verdict(&token).await, Err(AuthenticatorUnavailable));
+
     server.answer(Answer::Json(200, set(&[(&signer, "a")])));
     fetching.until_accepted(&token).await;
+
     let elsewhere = format!("HTTP/1.1 302 X\r\nlocation: {}\r\ncontent-length: 0\r\n\r\n", server.url("/evil"));
     let head = b"HTTP/1.1 200 X\r\ntransfer-encoding: chunked\r\n\r\n40000\r\n";
     let endless = [&head[..], &vec![b' '; 0x40000], b"\r\n5\r\n     \r\n"].concat();
@@ -118,6 +123,7 @@ async fn the_last_good_key_set_is_kept_and_logins_are_unavailable_before_the_fir
                 sleep(Duration::from_millis(5)).await;
             }
         };
+
         timeout(WITHIN, asked).await.unwrap();
         assert!(matches!(fetching.verdict(&token).await, Ok(AuthenticationResult::Accepted(_))), "{bad:?}");
     }
@@ -134,9 +140,11 @@ fn an_invalid_jwks_endpoint_is_rejected() {
             tls: OutboundTls::default(),
             proxies: Default::default(),
         };
+
         let error = FetchedKeys::new(&fetch).unwrap_err().to_string();
         assert!(error.contains(says), "{error}");
     }
+
     let tls = OutboundTls { authorities: Some(b"nothing".to_vec()) };
     let apart = Duration::from_secs(10);
     let fetch = JwksSettings {

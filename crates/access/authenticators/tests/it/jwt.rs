@@ -64,16 +64,20 @@ async fn non_tokens_are_ignored_and_invalid_tokens_are_rejected() {
     let jwt = jwt(hmac.verifying());
     let good = hmac.token(Algorithm::HS256, None, &claims());
     assert!(matches!(verdict(&jwt, &good).await, AuthenticationResult::Accepted(_)));
+
     let expired = hmac.token(Algorithm::HS256, None, &json!({"sub": "device-1", "exp": now_s() - 1}));
     assert_eq!(verdict(&jwt, &expired).await, AuthenticationResult::Expired);
+
     let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", good.split('.').nth(1).unwrap());
     assert_eq!(verdict(&jwt, &unsigned).await, AuthenticationResult::Refused);
+
     // Signed rightly, with an extension that nobody here understands.
     let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256","crit":["x"],"x":1}"#);
     let signed = format!("{header}.{}", good.split('.').nth(1).unwrap());
     let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes());
     let signature = jsonwebtoken::crypto::sign(signed.as_bytes(), &key, Algorithm::HS256).unwrap();
     assert_eq!(verdict(&jwt, &format!("{signed}.{signature}")).await, AuthenticationResult::Refused);
+
     let tampered = {
         let mut parts: Vec<&str> = good.split('.').collect();
         let other = hmac.token(Algorithm::HS256, None, &json!({"sub": "admin"}));
@@ -82,10 +86,12 @@ async fn non_tokens_are_ignored_and_invalid_tokens_are_rejected() {
         format!("{}.{claims}.{}", parts[0], parts[2])
     };
     assert_eq!(verdict(&jwt, &tampered).await, AuthenticationResult::NotApplicable);
+
     for no_token in ["", "secret0", "a.b.c", "eyJ.b", "eyJhbGciOiJIUzI1NiJ9.a.b.c", "eyJ hbGc.a.b"] {
         assert_eq!(verdict(&jwt, no_token).await, AuthenticationResult::NotApplicable, "{no_token}");
     }
     assert_eq!(jwt.authenticate(&presented(Some("ada"), None)).await, Ok(AuthenticationResult::NotApplicable));
+
     let long = format!("{}{}", good.split_at(20).0, "A".repeat(20_000)) + ".AA.AA";
     assert_eq!(verdict(&jwt, &long).await, AuthenticationResult::Refused);
 }

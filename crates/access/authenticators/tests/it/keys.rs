@@ -33,6 +33,7 @@ fn of_curve(kind: &'static rcgen::SignatureAlgorithm, algorithm: Algorithm, curv
         let jwk = json!({"kty": "EC", "crv": curve, "x": text(x), "y": text(y), "use": "sig"});
         (EncodingKey::from_ec_pem(private.as_bytes()).unwrap(), jwk)
     };
+
     let public_pem = Some(pair.public_key_pem().into_bytes());
     Signer { key, algorithms: vec![algorithm], public_pem, jwk: Some(jwk) }
 }
@@ -49,6 +50,7 @@ pub(crate) fn every_kind() -> Vec<Signer> {
         public_pem: None,
         jwk: Some(json!({"kty": "oct", "k": URL_SAFE_NO_PAD.encode(SECRET)})),
     };
+
     let rsa = Signer {
         key: EncodingKey::from_rsa_pem(RSA_PRIVATE).unwrap(),
         algorithms: vec![
@@ -62,6 +64,7 @@ pub(crate) fn every_kind() -> Vec<Signer> {
         public_pem: Some(RSA_PUBLIC.to_vec()),
         jwk: None,
     };
+
     vec![
         hmac,
         rsa,

@@ -51,6 +51,7 @@ impl Provider {
             "access_token": "a", "token_type": "Bearer",
             "device_code": "d", "user_code": "u", "verification_url": url, "expires_in": 60,
         });
+
         merged(document, changes).to_string()
     }
 
@@ -72,9 +73,11 @@ impl Provider {
             "issuer": self.server.url(""), "client_id": "console", "client_secret": "s", "audiences": ["api"],
             "rules": [{"claims": {"groups": "ops"}, "role": "operator"}], "name_claim": "email",
         });
+
         let catalog = ResourceCatalog::default();
         let entry = serde_json::from_value(settings).unwrap();
         catalog.set::<SsoProviderKind>(SsoProviderKind::compile(vec![("staff".to_owned(), entry)]));
+
         OpenIdConnect::new(
             catalog.watch(),
             vec!["devices".to_owned(), "things/${ClientId}/mqtt".to_owned()],
@@ -96,6 +99,7 @@ fn outcome(result: Result<Grant, SignInError>) -> &'static str {
 async fn each_wrong_bearer_token_has_its_cause() {
     let provider = Provider::start().await;
     let node = provider.node();
+
     let valid = provider.token(&json!({}));
     let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", valid.split('.').nth(1).unwrap());
     let claims = provider.claims(&json!({}));
@@ -117,6 +121,7 @@ async fn each_wrong_bearer_token_has_its_cause() {
     ] {
         assert_eq!(outcome(node.verify_bearer(&token, ATTEMPT.source).await), expected);
     }
+
     provider.server.answer(Answer::HangUp);
     assert!(node.start_code_flow(ATTEMPT, CONSOLE).await.err().unwrap().to_string().contains("cannot reach"));
     assert_eq!(outcome(node.verify_bearer(&valid, ATTEMPT.source).await), "operator", "the keys outlast an outage");
@@ -128,6 +133,7 @@ async fn another_node_redeems_a_code_only_for_the_browser_that_started() {
     let mut provider = Provider::start().await;
     let flow = provider.node().start_code_flow(ATTEMPT, CONSOLE).await.unwrap();
     assert!(flow.url.contains("code_challenge_method=S256") && !flow.url.contains(&flow.verifier));
+
     let nonce = flow.url.split('&').find_map(|pair| pair.strip_prefix("nonce=")).unwrap();
     let node = provider.node();
     for (verifier, issuer, expected) in [
@@ -216,6 +222,7 @@ async fn a_wrong_audience_names_those_of_all_providers_of_the_issuer() {
         let settings = json!({"issuer": provider.server.url(""), "audiences": audiences, "rules": []});
         entries.push((name.to_owned(), serde_json::from_value(settings).unwrap()));
     }
+
     catalog.set::<SsoProviderKind>(SsoProviderKind::compile(entries));
     let node = OpenIdConnect::new(catalog.watch(), Vec::new(), Proxies::default(), Box::new(|_, _, _| {}));
     let error = node.verify_bearer(&provider.token(&json!({})), ATTEMPT.source).await.unwrap_err();

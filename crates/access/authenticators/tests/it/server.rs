@@ -72,6 +72,7 @@ impl Server {
         let requests = Arc::<Mutex<Vec<String>>>::default();
         let mut tasks = JoinSet::new();
         let under_way = Arc::<UnderWay>::default();
+
         let shared = answer.clone();
         let noted = requests.clone();
         let counted = under_way.clone();
@@ -81,6 +82,7 @@ impl Server {
                 connections.spawn(serve(stream, shared.clone(), noted.clone(), counted.clone()));
             }
         });
+
         Server { address, answer, requests, under_way, _tasks: tasks }
     }
 
@@ -112,6 +114,7 @@ async fn serve(
     while let Some(request) = request(&mut stream).await {
         let one = under_way.one();
         requests.lock().unwrap().push(request.clone());
+
         let answer = answer.lock().unwrap().clone();
         let bytes = match answer {
             Answer::Json(status, body) => json(status, &body),
@@ -129,6 +132,7 @@ async fn serve(
             Answer::Unless(text, _) if request.contains(text) => json(401, r#"{"error": "invalid_client"}"#),
             Answer::Unless(_, body) => json(200, &body),
         };
+
         drop(one);
         if stream.write_all(&bytes).await.is_err() {
             return;
@@ -152,6 +156,7 @@ async fn request(stream: &mut TcpStream) -> Option<String> {
             return None;
         }
     };
+
     let text = String::from_utf8_lossy(&read[..head]).to_lowercase();
     let length = text.lines().find_map(|line| line.strip_prefix("content-length: ")).map_or(0, |n| n.parse().unwrap());
     while read.len() < head + length {
@@ -159,5 +164,6 @@ async fn request(stream: &mut TcpStream) -> Option<String> {
             return None;
         }
     }
+
     Some(String::from_utf8(read).unwrap())
 }

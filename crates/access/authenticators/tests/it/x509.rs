@@ -107,9 +107,11 @@ async fn the_username_comes_from_the_certificate() {
         let Ok(AuthenticationResult::Accepted(account)) = ask(&x509, "c", Some(&certificate())).await else {
             panic!("{identity:?}")
         };
+
         assert_eq!((account.username.as_str(), account.registered_certificate), (expected, None));
         assert_eq!(account.expires_at_ms, Some(2_000_000_000_000), "the connection ends with the certificate");
         assert_eq!(account.certificate.as_deref(), Some(&*certificate().fields));
+
         let nameless = Arc::new(ClientCertificate {
             fields: Arc::default(),
             distinguished_name: String::new(),
@@ -126,8 +128,10 @@ async fn certificate_and_authority_must_both_be_active() {
     let (registry, x509) = registered(None);
     let accepted = async |client_id: &str| matches!(ask(&x509, client_id, Some(&certificate())).await, Ok(AuthenticationResult::Accepted(account)) if account.registered_certificate == Some([1; 32]));
     assert!(!accepted("c").await, "it is not registered");
+
     let (other, just_in_time) = registered(Some(CertificateState::Active));
     ask(&just_in_time, "c", Some(&certificate())).await.unwrap();
+
     let device = other.devices.lock().unwrap()[&[1; 32]].clone();
     for (state, counts) in [
         (CertificateState::Active, true),
@@ -139,11 +143,14 @@ async fn certificate_and_authority_must_both_be_active() {
         assert_eq!(accepted("c").await, counts, "{state:?}");
     }
     assert_eq!(registry.told.lock().unwrap().len(), 3);
+
     let bound = DeviceCertificate { client_id: Some("c".into()), ..device };
     registry.devices.lock().unwrap().insert([1; 32], bound);
     assert!(accepted("c").await && !accepted("d").await, "it is for one client id");
+
     *registry.inactive_authority.lock().unwrap() = true;
     assert!(!accepted("c").await);
+
     *registry.down.lock().unwrap() = true;
     assert_eq!(ask(&x509, "c", Some(&certificate())).await, Err(AuthenticatorUnavailable));
 }
@@ -156,12 +163,15 @@ async fn a_new_certificate_is_registered_on_first_use_if_enabled() {
             let verdict = ask(&x509, "c", Some(&certificate())).await.unwrap();
             assert_eq!(matches!(verdict, AuthenticationResult::Accepted(_)), accepted);
         }
+
         let device = registry.devices.lock().unwrap()[&[1; 32]].clone();
         assert_eq!((device.state, device.just_in_time, device.common_name.as_str()), (state, true, "device-1"));
+
         let told = registry.told.lock().unwrap().clone();
         let registered = (CertificateOutcome::Registered, "c".to_owned());
         assert_eq!(told.iter().filter(|one| **one == registered).count(), 1);
         assert_eq!(told.len(), if accepted { 1 } else { 3 });
+
         // One that no registered authority signed is nobody's.
         let foreign = Arc::new(ClientCertificate { authority: None, fingerprint: [2; 32], ..(*certificate()).clone() });
         assert_eq!(ask(&x509, "c", Some(&foreign)).await, Ok(AuthenticationResult::Refused));

@@ -82,14 +82,17 @@ fn parse_client_ids(batch: &BatchRequest<'_>, bytes_max: usize) -> Result<Vec<Cl
     if batch.client_ids.is_empty() {
         return Err(Problem::NO_CLIENT_IDS);
     }
+
     if batch.client_ids.len() > BATCH_IDS_MAX {
         return Err(Problem::TOO_MANY_CLIENT_IDS);
     }
+
     // Collecting into a `Result` loses the size hint and would reallocate repeatedly.
     let mut ids = Vec::with_capacity(batch.client_ids.len());
     for (position, JsonString(id)) in batch.client_ids.iter().enumerate() {
         ids.push(parse_client_id(id, bytes_max).map_err(|error| Problem::from(error).with_position(position))?);
     }
+
     Ok(ids)
 }
 
@@ -150,6 +153,7 @@ mod tests {
             partition,
             index: 9,
         };
+
         let results = vec![entry("car/ü", true, 1), entry(r#"a"b\c"#, false, 2), entry("d", false, 1)];
         let status = |entry: &StatusBatchEntry| OnlineStatus {
             online: entry.online,
@@ -158,6 +162,7 @@ mod tests {
             epoch: entry.epoch.map(Epoch),
             node: entry.node.clone().map(NodeName),
         };
+
         let statuses: Vec<_> = results.iter().map(status).collect();
         let client_ids = results.iter().map(|entry| entry.client_id.clone()).collect();
         let request = serde_json::to_vec(&StatusBatchRequest { client_ids }).unwrap();

@@ -162,6 +162,7 @@ mod tests {
             for query in 0..queries {
                 assert_eq!(batch.charge(&admission).err(), (query >= LIMIT).then_some(OVER_QUOTA));
             }
+
             drop(batch);
             assert_eq!(*quota.0.lock(), charges, "{queries} queries");
         }
@@ -174,6 +175,7 @@ mod tests {
         let mut batch = BatchAdmission::default();
         let deny = || Err(Problem::FORBIDDEN);
         assert!(batch.authorize(&login, here, 1, || Ok(())).is_ok());
+
         for (account, source, version) in [(&other, here, 1), (&other, here, 1), (&login, there, 1), (&login, here, 2)]
         {
             assert!(batch.authorize(account, source, version, deny).is_err());

@@ -59,6 +59,7 @@ fn build_query(worker: &Worker, parameters: &Parameters<'_>) -> Result<ClientLis
         let place = cursor::decode(&worker.cluster_name, &query, text).map_err(|_| Problem::BAD_CURSOR)?;
         query.from = Some(place);
     }
+
     if let Some(node) = &query.node {
         let members = worker.deps.membership.members();
         match members.iter().any(|member| member.name == *node) {
@@ -68,6 +69,7 @@ fn build_query(worker: &Worker, parameters: &Parameters<'_>) -> Result<ClientLis
             false => return Err(Problem::UNKNOWN_NODE_PARAMETER),
         }
     }
+
     Ok(query)
 }
 
@@ -79,6 +81,7 @@ async fn list_page(
     let _permit = worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let until = Instant::now() + SCAN_TIMEOUT;
     let mut asked = query.clone();
+
     // With a selective filter, one scan may find no matching client. Keep scanning to avoid returning an empty
     // page.
     let ClientsPage { clients, next } = loop {
@@ -88,6 +91,7 @@ async fn list_page(
             let future = pin!(worker.deps.queries.clients(asked.clone()));
             InRuntime { runtime: &worker.deps.runtime, future }.await?
         };
+
         match &page.next {
             Some(behind) if page.clients.is_empty() && Instant::now() < until => {
                 asked.from = Some(PageCursor { after: behind.as_str().to_owned(), and_all_it_begins: false });
@@ -95,6 +99,7 @@ async fn list_page(
             _ => break page,
         }
     };
+
     let cursor = next.map(|behind| cursor::encode(&worker.cluster_name, &query, &behind));
     Ok(json(StatusCode::OK, &ClientPage { clients: clients.iter().map(list_entry).collect(), cursor }))
 }
@@ -134,6 +139,7 @@ fn parse_filters(parameters: &Parameters<'_>) -> Result<ClientListQuery, BadPara
         Some("false") => Some(false),
         Some(_) => return Err(BadParameter::Invalid("online must be true or false")),
     };
+
     Ok(ClientListQuery {
         prefix: parameters.get("prefix").unwrap_or_default().to_owned(),
         node: parameters.get("node").map(|name| NodeName(name.to_owned())),

@@ -46,6 +46,7 @@ pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Res
     body::ignore(request).await?;
     let max = worker.client_id_bytes_max;
     let every = worker.heartbeat;
+
     // Invalid parameters are reported after authentication.
     let parameters = Parameters::parse(request.uri().query(), KNOWN_PARAMETERS, true);
     let kinds = parameters.and_then(|parameters| parse_kinds(&parameters)).unwrap_or_else(|_| DEFAULT_KINDS.to_vec());
@@ -68,22 +69,27 @@ impl Worker {
         let feeds = Arc::clone(&self.deps.feeds);
         let tokens = TokenCodec::new(&feeds.feeds().ok_or(StatusError::NotReady)?);
         let from = resume_token(request, &parameters)?.map(|token| tokens.decode(token)).transpose()?;
+
         let shutting_down = self.deps.shutting_down.clone();
         if *shutting_down.borrow() {
             return Err(Problem::from(StatusError::NotReady));
         }
+
         let slot = self.streams.try_acquire(Instant::now()).ok_or(Problem::TOO_MANY_STREAMS)?;
         if is_charged {
             self.deps.admission.charge(1)?;
         }
+
         // A reader that resumes must still get the last events of a deleted fleet.
         if let (Some(fleet), None) = (&filter.fleet, &from) {
             reject_unknown_fleet(&self.deps, &account.restriction, fleet).await?;
         }
+
         let from = {
             let future = pin!(start_positions(&*feeds, from));
             InRuntime { runtime: &self.deps.runtime, future }.await?
         };
+
         let following = StreamContext {
             feeds,
             tokens,
@@ -95,12 +101,14 @@ impl Worker {
             reader,
             account,
         };
+
         let body = match *request.method() {
             Method::HEAD => Body::Buffered(Bytes::new()),
             _ => Body::Events(Box::new(EventStream::new(following, self.deps.runtime.clone()))),
         };
         let mut response = Response::with_body(StatusCode::OK, body);
         prepare_for_streaming(&mut response, request);
+
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -131,6 +139,7 @@ fn parse_filter(parameters: &Parameters<'_>, client_id_bytes_max: usize) -> Resu
     if fleet.is_some() && !kinds.iter().all(|kind| kind.is_alert()) {
         return Err(BadParameter::Invalid(FLEET_ERROR));
     }
+
     Ok(EventFilter {
         prefix: parameters.get("prefix").unwrap_or_default().to_owned(),
         client_id: client_id.transpose().map_err(BadParameter::ClientId)?,
@@ -151,10 +160,12 @@ async fn start_positions(
     if from.len() != now.len() {
         return Err(Problem::from(StatusError::NotReady));
     }
+
     if from.iter().zip(&now).any(|(from, now)| from > now) {
         // A position beyond the end of the log cannot come from a resume token that this cluster issued.
         return Err(Problem::OTHER_HISTORY);
     }
+
     match feeds.next(&from, 1, Duration::ZERO).await {
         Ok(_) => Ok(from),
         Err(FeedError::Gone(_)) => Err(Problem::POSITION_GONE),

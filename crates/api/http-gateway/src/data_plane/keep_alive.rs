@@ -33,6 +33,7 @@ pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Res
     body::ignore(request).await?;
     let account = authenticate_writer(&worker.deps, request, Route::KeepAlive).await?;
     worker.authorize_account(&account, request)?;
+
     let parameters = Parameters::parse_known(request.uri().query(), KNOWN_PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let client_id = parameters.get("client-id").ok_or(BadParameter::Invalid("client-id is missing"))?;
     let client_id = parse_client_id(client_id, worker.client_id_bytes_max)?;
@@ -40,21 +41,26 @@ pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Res
         .number("interval", INTERVAL_RANGE_S, INTERVAL_ERROR)?
         .ok_or(BadParameter::Invalid(INTERVAL_ERROR))?;
     let keep_alive_s = u16::try_from(interval).map_err(|_| BadParameter::Invalid(INTERVAL_ERROR))?;
+
     let max = worker.write_limits.keep_alive_max_s;
     if max > 0 && keep_alive_s > max {
         metrics::counter!(LIMITED_TOTAL, "kind" => "keep_alive_max_s").increment(1);
         return Err(BadParameter::Invalid("interval exceeds keep_alive_max_s").into());
     }
+
     worker.visibility(&account, request).require(&client_id, None).await?;
     if account.role < Role::Operator {
         acting_client::check_policies(&worker.deps, request, &account, &client_id)
             .map_err(|_| Problem::FORBIDDEN_KEEP_ALIVE)?;
         acting_client::check_usage(&worker.deps, worker.deps.admission.client_id_rules(), &account, &client_id).await?;
     }
+
     let _permit = worker.write_limits.keep_alive_permits.try_acquire().ok_or(Problem::TOO_MANY_KEEP_ALIVES)?;
     worker.deps.admission.charge(1)?;
+
     let future = pin!(worker.deps.data_plane.change_keep_alive(&client_id, keep_alive_s));
     InRuntime { runtime: &worker.deps.runtime, future }.await?;
+
     let body = to_json(&KeepAliveChanged { success: true, keepalive: keep_alive_s });
     Ok(uncached_response(StatusCode::OK, "application/json", Bytes::from(body)))
 }

@@ -18,6 +18,7 @@ impl PositionHeaders {
             *last = index;
             values[1] = HeaderValue::from(index.0);
         }
+
         values.clone()
     }
 }

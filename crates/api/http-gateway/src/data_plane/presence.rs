@@ -38,6 +38,7 @@ pub fn presence_response(client_id: &ClientId, answer: &PresenceQueryResult) -> 
         Some(client) => client_response(client),
         None => Client { client_id: client_id.as_str().to_owned(), ..Client::default() },
     };
+
     let half_open_bound_ms = client.keep_alive.filter(|_| client.online).and_then(half_open_bound_ms);
     ClientPresence {
         client,

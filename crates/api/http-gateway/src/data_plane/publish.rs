@@ -47,10 +47,12 @@ pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Res
     let (payload, _permit) = read_payload(&worker.write_limits, request).await?;
     let PublishHead { publisher, topic, parameters } = announced;
     acting_client::check_client_id(&worker.deps, request, &publisher.account, &publisher.client_id).await?;
+
     let PublishParameters { qos, retain, properties, .. } = parameters;
     let message = Message { topic, payload, qos, retain, properties };
     validate_size(&message, worker.write_limits.publish)?;
     let message_id = publisher.message_id;
+
     // A match shows that the subscriber of a device's topic is online.
     let reports_match = !worker.visibility(&publisher.account, request).is_limited();
     let future = pin!(worker.deps.data_plane.clone().publish(publisher, message));
@@ -65,11 +67,13 @@ pub(super) async fn read_payload(limits: &WriteLimits, request: &mut Request) ->
     let weight = declared.map_or(max, |length| usize::try_from(length).unwrap_or(usize::MAX).min(max));
     let permit =
         limits.payload_permits.try_acquire_many(weight.max(MESSAGE_BYTES_MIN)).ok_or(Problem::TOO_MANY_PUBLISHES)?;
+
     let payload = body::read(request, max, Problem::PAYLOAD_TOO_LARGE).await.inspect_err(|problem| {
         if *problem == Problem::PAYLOAD_TOO_LARGE {
             record_limit_hit("payload_bytes_max");
         }
     })?;
+
     Ok((payload, permit))
 }
 
@@ -97,6 +101,7 @@ pub(super) fn publisher(
             own.map_or_else(|| ClientId::new(&default_client_id(request)), Ok).map_err(|_| BadClientId::TooLong)?
         }
     };
+
     acting_client::check_policies(deps, request, &account, &client_id)?;
     Ok(HttpPublisher { account, client_id, source: source_address(request), message_id: new_message_id() })
 }
@@ -124,6 +129,7 @@ pub fn validate_topic(topic: &str, limits: PublishLimits) -> Result<(), Problem>
             TopicNameError::Wildcard => "cannot publish to a topic that contains a wildcard (+ or #)",
         })
     })?;
+
     check_topic_limits(topic, limits).map_err(Problem::bad_topic)
 }
 
@@ -143,10 +149,12 @@ pub fn check_topic_limits(topic: &str, limits: PublishLimits) -> Result<(), &'st
         record_limit_hit("topic_bytes_max");
         return Err("the topic is longer than topic_bytes_max");
     }
+
     if limits.topic_levels_max > 0 && topic_levels(topic) > limits.topic_levels_max {
         record_limit_hit("topic_levels_max");
         return Err("the topic has more levels than topic_levels_max");
     }
+
     Ok(())
 }
 
@@ -164,12 +172,15 @@ fn publish_response(message_id: MessageId, matched: Option<bool>) -> Response<By
     let mut response = uncached_response(StatusCode::OK, "", Bytes::new());
     let headers = response.headers_mut();
     headers.remove(CONTENT_TYPE);
+
     // Hex digits are always a valid header value.
     if let Ok(id) = HeaderValue::from_str(&message_id.to_string()) {
         headers.insert(MESSAGE_ID, id);
     }
+
     if let Some(matched) = matched {
         headers.insert(MATCHED, HeaderValue::from_static(if matched { "true" } else { "false" }));
     }
+
     response
 }

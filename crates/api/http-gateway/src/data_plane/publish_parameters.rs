@@ -49,17 +49,20 @@ impl PublishParameters {
             BadParameter::Unknown => BadParameter::Invalid(UNKNOWN_PARAMETER_ERROR),
             error => error,
         })?;
+
         let qos = match given.get("qos") {
             Some("0") => QoS::AtMostOnce,
             None | Some("1") => QoS::AtLeastOnce,
             Some("2") => QoS::ExactlyOnce,
             Some(_) => return Err(BadParameter::Invalid("qos must be 0, 1 or 2")),
         };
+
         let retain = match given.get("retained") {
             None | Some("false") => false,
             Some("true") => true,
             Some(_) => return Err(BadParameter::Invalid("retained must be true or false")),
         };
+
         let client_id = given.get("client_id").map(|text| parse_client_id(text, client_id_bytes_max));
         let client_id = client_id.transpose().map_err(BadParameter::ClientId)?;
         Ok(PublishParameters { qos, retain, client_id, properties: parse_properties(query, &given)? })
@@ -72,16 +75,19 @@ pub(super) fn parse_properties(query: Option<&str>, given: &Parameters<'_>) -> R
         Some("1") => true,
         Some(_) => return Err(BadParameter::Invalid("PayloadFormatIndicator must be 0, or 1 for a UTF-8 payload")),
     };
+
     let expiry = "MessageExpiryInterval must be a whole number of seconds from 0 to 4294967295";
     let expiry_s = given.number("MessageExpiryInterval", 0..=u64::from(u32::MAX), expiry)?;
     let content_type = given.get("ContentType").map(str::to_owned);
     if content_type.as_deref().is_some_and(has_null) {
         return Err(BadParameter::Invalid("ContentType contains U+0000"));
     }
+
     let response_topic = given.get("ResponseTopic").map(str::to_owned);
     if response_topic.as_deref().is_some_and(|topic| check_topic_name(topic).is_err()) {
         return Err(BadParameter::Invalid("ResponseTopic must be a valid topic name, without wildcards or U+0000"));
     }
+
     Ok(MessageProperties {
         utf8_payload,
         expiry_s: expiry_s.and_then(|seconds| u32::try_from(seconds).ok()),
@@ -103,6 +109,7 @@ fn correlation_data(query: Option<&str>) -> Result<Option<Vec<u8>>, BadParameter
             return Err(BadParameter::Repeated(CORRELATION_DATA));
         }
     }
+
     Ok(data)
 }
 
@@ -121,11 +128,13 @@ fn user_properties(query: Option<&str>) -> Result<Vec<(String, String)>, BadPara
             "Value" => text,
             _ => return Err(bad(USER_PROPERTY_NAME_ERROR)),
         };
+
         let value = percent_decoded(value, true).map_err(|_| bad(USER_PROPERTY_VALUE_ERROR))?;
         if has_null(&value) || place.replace(value.into_owned()).is_some() {
             return Err(bad(USER_PROPERTY_VALUE_ERROR));
         }
     }
+
     let both = |(key, value): (Option<String>, Option<String>)| Some((key?, value?));
     found.into_values().map(|parts| both(parts).ok_or(bad(USER_PROPERTY_VALUE_ERROR))).collect()
 }
@@ -165,6 +174,7 @@ mod tests {
         let given = of(query).unwrap();
         assert_eq!((given.qos, given.retain), (QoS::ExactlyOnce, true));
         assert_eq!(given.client_id.unwrap().as_str(), "curl001");
+
         let properties = MessageProperties {
             utf8_payload: true,
             expiry_s: Some(3600),
@@ -212,6 +222,7 @@ mod tests {
                 other => panic!("{query}: {other:?}"),
             }
         }
+
         assert!(matches!(of("client_id="), Err(BadParameter::ClientId(_))));
         assert!(matches!(of("client_id=%00"), Err(BadParameter::ClientId(_))));
         assert_eq!(of("qos=1&qos=2"), Err(BadParameter::Repeated("qos")));

@@ -321,6 +321,7 @@ mod tests {
                 let answers = asked.iter().rev().map(|(ticket, _)| (*ticket, Ok(answer(*ticket + 100)))).collect();
                 asked[0].1.deliver_results(answers);
             };
+
             let (first, second, ()) = tokio::join!(batcher.status(id.clone()), batcher.status(id), answering);
             assert_eq!((first.unwrap().index, second.unwrap().index), (LogIndex(100), LogIndex(101)));
             assert!(batcher.queries.pending.borrow().is_empty());
@@ -349,15 +350,19 @@ mod tests {
                 rt::spawn(async move { batcher.status(ClientId::new("a").unwrap()).await })
             };
             let mut requests: Vec<_> = (0..100).map(request).collect();
+
             while store.asked.lock().is_empty() {
                 rt::task::yield_now().await;
             }
+
             // Gives the next query a later deadline than the timer's.
             tokio::time::sleep(Duration::from_millis(5)).await;
             requests.push(request(100));
+
             for request in requests {
                 assert_eq!(request.await.unwrap(), Err(StatusError::NoQuorum));
             }
+
             assert_eq!(request(101).await.unwrap(), Err(StatusError::NoQuorum));
             assert_eq!(*store.batch_sizes.lock(), [100, 1, 1]);
         });

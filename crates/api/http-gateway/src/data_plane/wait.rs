@@ -22,6 +22,7 @@ pub(crate) fn parse_long_poll(query: Option<&str>) -> Result<Option<LongPoll>, B
     if query.is_none() {
         return Ok(None);
     }
+
     let parameters = Parameters::parse(query, KNOWN_PARAMETERS, false)?;
     let seconds = parameters.number("wait", 0..=WAIT_S_MAX, WAIT_ERROR)?;
     let online = match parameters.get("for") {
@@ -30,6 +31,7 @@ pub(crate) fn parse_long_poll(query: Option<&str>) -> Result<Option<LongPoll>, B
         Some("offline") => Some(false),
         Some(_) => return Err(BadParameter::Invalid(FOR_ERROR)),
     };
+
     match (seconds, online) {
         (None, None) => Ok(None),
         (Some(seconds), Some(online)) => Ok(Some(LongPoll { online, timeout: Duration::from_secs(seconds) })),

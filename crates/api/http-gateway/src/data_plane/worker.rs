@@ -210,6 +210,7 @@ impl WorkerThread {
                     Err(starting)
                 }
             };
+
             result.unwrap_or_else(|problem| {
                 into_buffered(name_rejected_token(problem, request).for_route(route).response())
             })

@@ -199,6 +199,7 @@ impl Problem {
                 "the operation is temporarily unavailable and was not applied; retry later",
             ),
         };
+
         Problem { may_have_happened: Some(may_have_happened), ..problem }
     }
 
@@ -242,21 +243,26 @@ impl Problem {
             may_have_happened: self.may_have_happened,
             success: self.success,
         };
+
         // Serializing strings and numbers cannot fail, and even an empty body would carry the right status.
         let body = serde_json::to_vec(&body).unwrap_or_default();
         let mut response = Response::with_body(self.status, Bytes::from(body));
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+
         if self.status == StatusCode::UNAUTHORIZED {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(CHALLENGE));
         }
+
         if let Some(seconds) = self.retry_after_s {
             headers.insert(RETRY_AFTER, HeaderValue::from(seconds.max(1)));
         }
+
         if let Some(methods) = self.allow {
             headers.insert(ALLOW, HeaderValue::from_static(methods));
         }
+
         response
     }
 }
@@ -301,6 +307,7 @@ impl From<RouteDenial> for Problem {
             let detail = "this call is not available to a credential that is limited to fleets";
             return Problem::new(StatusCode::FORBIDDEN, "limited_to_fleets", detail);
         };
+
         let detail = match scope {
             Some(Scope::Status) => "this call needs scope status, which the token lacks",
             Some(Scope::Call) => "this call needs scope call, which the token lacks",
@@ -309,6 +316,7 @@ impl From<RouteDenial> for Problem {
             Some(Scope::Plan) => "this call needs scope plan, which the token lacks",
             None => "no scope allows this call; use a credential without scopes",
         };
+
         Problem::new(StatusCode::FORBIDDEN, "missing_scope", detail)
     }
 }

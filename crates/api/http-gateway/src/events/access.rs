@@ -78,6 +78,7 @@ async fn check_read(
     if is_isolated(parts, account) {
         return Err(ISOLATED);
     }
+
     let is_allowed = |client_id| {
         account.role >= Role::Viewer
             || parts.admission.is_action_allowed(account, &PermissionRequest { client_id, ..subscription })
@@ -85,10 +86,12 @@ async fn check_read(
     if !is_allowed(subscription.client_id) {
         return Err(denied);
     }
+
     // `client_id` also selects a device. The caller acts under that id only if the permission depends on it.
     if is_allowed(Some(ASSIGNED_CLIENT_ID)) {
         return Ok(());
     }
+
     let client_id = ClientId::new(subscription.client_id.unwrap_or_default()).map_err(|_| denied)?;
     acting_client::check_usage(parts, parts.admission.client_id_rules(), account, &client_id).await
 }
@@ -105,6 +108,7 @@ pub(crate) fn check_presence_access(
         parts.admission.explain(account, &PermissionRequest::connect(client_id, source)).decided_by
             == DecidedBy::Default.name()
     };
+
     match parts.admission.may_connect(account, client_id, source) {
         ConnectPermission::Allowed => Ok(()),
         ConnectPermission::Denied if account.role >= Role::Viewer && no_rule_matches() => Ok(()),
@@ -166,6 +170,7 @@ impl StreamReader {
             reads_all_clients: one_client.is_none() && kinds.iter().any(|kind| !kind.is_alert()),
             reads_alerts: kinds.iter().any(|kind| kind.is_alert()),
         };
+
         Ok(StreamReader::new(parts, request, reads, every))
     }
 
@@ -209,12 +214,15 @@ impl StreamReader {
                 let account = credentials.authenticate(deps).await?;
                 Route::Events.check_restriction(&account.restriction)?;
                 check_presence_access(deps, &account, connecting_as.as_deref(), source)?;
+
                 if *reads_all_clients {
                     check_read_all_access(deps, &account, client_id, source).await?;
                 }
+
                 if *reads_alerts {
                     check_alert_access(deps, &account, client_id, source).await?;
                 }
+
                 Ok(account)
             }
         }

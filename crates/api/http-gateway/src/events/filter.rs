@@ -33,13 +33,16 @@ impl EventFilter {
         if !visibility.is_limited() {
             return Ok(());
         }
+
         batch.entries.retain(|(_, entry)| self.matches(entry));
+
         let connections: Vec<_> = batch
             .entries
             .iter()
             .filter(|(_, entry)| alert_change_of(entry).is_none())
             .map(|(_, entry)| (&entry.client_id, entry.facts.as_ref().map(|facts| facts.username())))
             .collect();
+
         let mut visible = visibility.are_visible(&connections).await?.into_iter();
         batch.entries.retain(|(_, entry)| match alert_change_of(entry) {
             // An alert belongs to its rule's fleet, which must also learn that it cleared because the device left.
@@ -51,10 +54,12 @@ impl EventFilter {
                     }
                     _ => entry.at.0,
                 };
+
                 visibility.sees_fleet_at(&change.alert.rule.fleet, at_ms)
             }
             None => visible.next() == Some(true),
         });
+
         Ok(())
     }
 

@@ -48,6 +48,7 @@ mod tests {
                 protocol: Protocol::V311,
                 clean_start: true,
             };
+
             let entry = FeedEntry {
                 position: FeedPosition { index: LogIndex(3), ordinal: 4 },
                 at: ClusterTime(5),
@@ -57,6 +58,7 @@ mod tests {
                 transition,
                 facts: Some(details.into()),
             };
+
             let json = FeedEvent::from_entry(PartitionId(7), &entry, None).unwrap().to_json();
             let model: PresenceEventData = serde_json::from_str(&json).unwrap();
             assert_eq!(serde_json::to_string(&model).unwrap(), json);

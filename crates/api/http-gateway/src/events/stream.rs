@@ -114,6 +114,7 @@ impl StreamState {
             ended: false,
             context,
         };
+
         follower.buffer.write_retry();
         follower.send_position();
         follower
@@ -145,14 +146,18 @@ impl StreamState {
             if !self.buffer.is_empty() {
                 return Some(self.buffer.take());
             }
+
             if self.ended {
                 return None;
             }
+
             if !self.context.slot.touch(Instant::now()) {
                 self.end(EndReason::TooSlow);
                 continue;
             }
+
             let next = self.next_input().await;
+
             // Check authorization before sending anything, so that a reader that is cut off and resumes from its last
             // event id misses no event.
             match self.context.reader.authorize_again().await {
@@ -161,6 +166,7 @@ impl StreamState {
                 Err(AccessLost::Denied(_)) => self.end(EndReason::NotAuthorized),
                 Err(AccessLost::Unverified(_)) => self.end(EndReason::Unverified),
             }
+
             if self.ended {
                 continue;
             }
@@ -194,11 +200,13 @@ impl StreamState {
             let feeds = Arc::clone(&self.context.feeds);
             self.confirm_in_flight = Some(async move { feeds.committed_positions().await }.boxed());
         }
+
         let within = match (&self.confirmed, &self.confirm_in_flight) {
             (Some(_), _) => CATCH_UP_CHECK_INTERVAL,
             (None, Some(_)) => self.context.heartbeat,
             (None, None) => self.confirm_at.saturating_duration_since(now),
         };
+
         let StreamState { context: StreamContext { feeds, shutting_down, .. }, cursors, confirm_in_flight, .. } = self;
         let left = async {
             // If the sender was dropped, no shutdown signal can arrive.
@@ -206,21 +214,25 @@ impl StreamState {
                 std::future::pending::<()>().await;
             }
         };
+
         let answered = async {
             match confirm_in_flight.as_mut() {
                 Some(confirm_in_flight) => confirm_in_flight.await,
                 None => std::future::pending().await,
             }
         };
+
         let next = tokio::select! {
             biased;
             () = left => StreamInput::ShuttingDown,
             answers = answered => StreamInput::Confirmed(answers),
             batch = feeds.next(cursors, READ_BATCH_ENTRIES, within) => StreamInput::Batch(batch),
         };
+
         if matches!(next, StreamInput::Confirmed(_)) {
             self.confirm_in_flight = None;
         }
+
         next
     }
 
@@ -245,10 +257,12 @@ impl StreamState {
                 sent += 1;
             }
         }
+
         self.context.slot.record_events_sent(sent);
         for (place, position) in batch.through.into_iter().enumerate() {
             self.advance_cursor(place, position, now);
         }
+
         self.check_progress(now);
         if !batch.unavailable.is_empty() {
             let unread: Vec<u16> = batch.unavailable.iter().map(|partition| partition.0).collect();
@@ -275,6 +289,7 @@ impl StreamState {
         if !filter.matches(entry) {
             return false;
         }
+
         let event = json::entry_to_event(&**feeds, partition, entry);
         let Some((kind, data)) = event else { return false };
         let token = self.token();
@@ -295,6 +310,7 @@ impl StreamState {
             self.send_position();
             return;
         }
+
         let stands =
             |place: &usize| now.duration_since(self.cursor_moved_at[*place].max(*since)) >= CONFIRM_RETRY_DELAY * 2;
         let standing: Vec<u16> = behind.into_iter().filter(stands).filter_map(|p| u16::try_from(p).ok()).collect();

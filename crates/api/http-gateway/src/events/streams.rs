@@ -55,6 +55,7 @@ impl StreamPool {
         describe_gauge!(STREAMS, "streams of presence events that are open now");
         describe_counter!(STREAMS_ENDED_TOTAL, "streams of presence events that have ended, by reason");
         describe_counter!(EVENTS_TOTAL, "presence events sent on streams");
+
         StreamPool(Arc::new(Shared {
             limit: if max == 0 { usize::MAX } else { max },
             slots: Mutex::default(),
@@ -75,8 +76,10 @@ impl StreamPool {
                 self.0.refused.increment(1);
                 return None;
             };
+
             places.last_polled.remove(&id);
         }
+
         let id = places.next_id;
         places.next_id += 1;
         places.last_polled.insert(id, now);
@@ -126,10 +129,13 @@ mod tests {
         let later = begin + IDLE_TIMEOUT - Duration::from_millis(1);
         assert!(streams.try_acquire(later).is_none());
         assert!(first.touch(later));
+
         let third = streams.try_acquire(begin + IDLE_TIMEOUT).unwrap();
         assert!(!second.touch(later) && first.touch(later), "the one that is read keeps its place");
+
         drop(second);
         assert!(streams.try_acquire(begin + IDLE_TIMEOUT).is_none(), "its place was another's already");
+
         drop(third);
         assert!(streams.try_acquire(begin + IDLE_TIMEOUT).is_some());
     }

@@ -79,6 +79,7 @@ impl SseBuffer {
             self.0.put_slice(value.as_bytes());
             self.0.put_u8(b'\n');
         }
+
         self.0.put_u8(b'\n');
     }
 
@@ -124,6 +125,7 @@ mod tests {
         text.write_stalled(&[1]);
         text.write_end("AR", EndReason::NoQuorum);
         text.write_gap(3);
+
         let expected = concat!(
             "retry: 1000\n",
             "id: AQ\nevent: position\ndata: {\"through\":[7,9]}\n\n",
@@ -134,6 +136,7 @@ mod tests {
             "id: \nevent: gap\ndata: {\"code\":\"position_gone\",\"partition\":3,\"detail\":\"events after the last id are ",
             "no longer retained; query the current state again and start a new stream\"}\n\n",
         );
+
         assert_eq!(text.take(), expected);
         assert!(text.is_empty());
     }

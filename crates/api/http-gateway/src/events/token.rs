@@ -44,12 +44,14 @@ impl TokenCodec {
         let mut bytes = Vec::with_capacity(1 + HISTORY_BYTES + 8 * positions.len() + CHECKSUM_BYTES);
         bytes.push(VERSION);
         bytes.extend_from_slice(&self.history);
+
         for position in positions {
             write_varint(&mut bytes, position.index.0);
             // Most positions are at the end of a log entry, which is marked by the ordinal `u32::MAX`. Adding 1 wraps
             // that to 0, which has the shortest encoding.
             write_varint(&mut bytes, u64::from(position.ordinal.wrapping_add(1)));
         }
+
         let check = checksum(&bytes);
         bytes.extend_from_slice(&check);
         URL_SAFE_NO_PAD.encode(bytes)
@@ -61,20 +63,24 @@ impl TokenCodec {
         if *found != checksum(said) {
             return Err(BadToken::Malformed);
         }
+
         let (&[version], rest) = said.split_first_chunk::<1>().ok_or(BadToken::Malformed)?;
         let (history, mut rest) = rest.split_first_chunk::<HISTORY_BYTES>().ok_or(BadToken::Malformed)?;
         if version != VERSION {
             return Err(BadToken::Malformed);
         }
+
         if *history != self.history {
             return Err(BadToken::OtherHistory);
         }
+
         let mut positions = Vec::with_capacity(self.partitions);
         for _ in 0..self.partitions {
             let index = read_varint(&mut rest).ok_or(BadToken::Malformed)?;
             let ordinal = read_varint(&mut rest).and_then(|n| u32::try_from(n).ok()).ok_or(BadToken::Malformed)?;
             positions.push(FeedPosition { index: LogIndex(index), ordinal: ordinal.wrapping_sub(1) });
         }
+
         if rest.is_empty() { Ok(positions) } else { Err(BadToken::Malformed) }
     }
 }
@@ -93,6 +99,7 @@ fn write_varint(bytes: &mut Vec<u8>, mut number: u64) {
             bytes.push(low);
             return;
         }
+
         bytes.push(low | 0x80);
     }
 }
@@ -102,15 +109,18 @@ fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
     for place in 0..10 {
         let (&byte, rest) = bytes.split_first()?;
         *bytes = rest;
+
         let part = u64::from(byte & 0x7f);
         if place == 9 && part > 1 {
             return None;
         }
+
         number |= part << (7 * place);
         if byte & 0x80 == 0 {
             return Some(number);
         }
     }
+
     None
 }
 
@@ -142,6 +152,7 @@ mod tests {
             let tokens = tokens("h", 3);
             assert!(tokens.decode(&text).is_err());
             assert!(tokens.decode(&URL_SAFE_NO_PAD.encode(&noise)).is_err());
+
             let good = tokens.encode(&[at((7, 0)), at((70_000, 3)), FeedPosition::end_of_entry(LogIndex(9))]);
             let mut bytes = URL_SAFE_NO_PAD.decode(&good).unwrap();
             let place = at_bit / 8 % bytes.len();

@@ -30,15 +30,18 @@ pub(crate) async fn check_client_id(
     client_id: &ClientId,
 ) -> Result<(), Problem> {
     let mut rules = deps.admission.client_id_rules();
+
     // The node has chosen this id. An MQTT client that takes it must not block the caller.
     let is_assigned = client_id.as_str() == default_client_id(request);
     if !is_assigned {
         // Otherwise the checks below would show whether a hidden client id is in use.
         Visibility::new(deps, account, source_address(request)).require(client_id, None).await?;
     }
+
     if is_assigned && !rules.identities_reserve {
         return Ok(());
     }
+
     // An operator can act as any client through the management API.
     rules.bind_account &= !is_assigned && account.role < Role::Operator;
     check_usage(deps, rules, account, client_id).await

@@ -30,11 +30,13 @@ pub(crate) async fn authenticate_writer(
     if is_token && route.scopes().is_empty() {
         return Err(Problem::from(AuthError::Rejected).with_detail("this call accepts no token; log in as a user"));
     }
+
     let account = authenticate(deps, request).await?;
     route.check_restriction(&account.restriction)?;
     if is_token && account.role < Role::Operator {
         return Err(Problem::ROLE_TOO_LOW.with_detail("a token needs role operator to publish or to call a device"));
     }
+
     Ok(account)
 }
 

@@ -28,6 +28,7 @@ pub(super) async fn authenticate(parts: &Dependencies, authorization: &[u8], sou
     if let Some(jwt) = jwt(authorization) {
         return Box::pin(provider_token(parts, jwt, source)).await;
     }
+
     let account = match parts.admission.authenticate_bearer(authorization, source) {
         Err(AuthError::Rejected) => Box::pin(new_session(parts, authorization, source)).await?,
         result => result?,
@@ -44,10 +45,12 @@ async fn new_session(parts: &Dependencies, authorization: &[u8], source: SourceA
     if parts.sso.interactive_providers().is_empty() {
         return Err(AuthError::Rejected);
     }
+
     let future = pin!(timeout(CATCH_UP_TIMEOUT, parts.access.catch_up()));
     let caught_up = InRuntime { runtime: &parts.runtime, future }.await;
     let mut is_known = false;
     parts.access.inspect_state(&mut |state| is_known = state.access().tokens().contains_key(id));
+
     match caught_up {
         _ if is_known => parts.admission.authenticate_bearer(authorization, source),
         Ok(Ok(())) => Err(AuthError::Rejected),

@@ -48,6 +48,7 @@ async fn for_each_chunk(
         Payload::None => return Ok(()),
         _ => request.take_payload(),
     };
+
     // The server ignores `Upgrade` (RFC 9110, 7.8), but such a request appears to have an endless body. Leave that body
     // unread; the connection then closes after the response.
     let headers = request.head().headers();
@@ -55,9 +56,11 @@ async fn for_each_chunk(
     if !framed && request.version() < Version::HTTP_2 {
         return Ok(());
     }
+
     if declared_length(request.head().headers()).is_some_and(|length| length > bytes_max as u64) {
         return Err(too_large);
     }
+
     let began = Instant::now();
     let mut bytes = 0_usize;
     while let Some(chunk) =
@@ -70,9 +73,11 @@ async fn for_each_chunk(
         }
         each(&chunk);
     }
+
     if request.version() == Version::HTTP_2 {
         *request.payload() = payload;
     }
+
     Ok(())
 }
 
@@ -87,14 +92,17 @@ pub(crate) async fn stream_reset(mut payload: Payload) {
     if !matches!(payload, Payload::H2 { .. }) {
         return pending().await;
     }
+
     let mut timer = Box::pin(sleep(RESET_CHECK_INTERVAL));
     poll_fn(|context| {
         if let Poll::Ready(Some(Err(_))) = payload.poll_next_unpin(context) {
             return Poll::Ready(());
         }
+
         while timer.poll_unpin(context).is_ready() {
             timer.set(sleep(RESET_CHECK_INTERVAL));
         }
+
         Poll::Pending
     })
     .await;

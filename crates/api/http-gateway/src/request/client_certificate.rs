@@ -44,11 +44,13 @@ pub(crate) fn store_for_connection(
         Ok(admitted) => (admitted.certificate, Ok(())),
         Err(refused) => (None, Err(refused)),
     };
+
     of_connection.insert(Arc::new(PeerCertificate {
         certificate,
         cached: Mutex::default(),
         blocked: Mutex::default(),
     }));
+
     result
 }
 
@@ -89,6 +91,7 @@ impl PeerCertificate {
         source: SourceAddress,
     ) -> Result<Arc<Account>, AuthError> {
         let client_id = client_id.map(ClientId::as_str).or(self.common_name()).unwrap_or_default();
+
         // Read the version of the access rules before authenticating, so that a concurrent rule change invalidates the
         // cached result.
         let access_version = parts.admission.authentication_version();
@@ -96,6 +99,7 @@ impl PeerCertificate {
         let remembered = self.cached.lock().as_ref().filter(is_this).map(|found| Arc::clone(&found.account));
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let is_expired = |account: &Account| account.expires_at_ms.is_some_and(|at| now_ms >= u128::from(at));
+
         // An authentication service may grant a later expiry than last time.
         let account = match remembered.filter(|account| !is_expired(account)) {
             Some(account) => account,
@@ -113,19 +117,23 @@ impl PeerCertificate {
                     user_properties,
                     rejection: None,
                 };
+
                 let future = pin!(parts.admission.authenticate_mqtt(&presented));
                 let account = InRuntime { runtime: &parts.runtime, future }.await?;
+
                 // No authenticator accepted the certificate, so the rule for HTTP requests without credentials applies.
                 if account.origin == AccountOrigin::Anonymous {
                     let future = pin!(parts.admission.authenticate_basic(None, source));
                     InRuntime { runtime: &parts.runtime, future }.await?;
                 }
+
                 let found =
                     CachedAccount { client_id: client_id.to_owned(), access_version, account: Arc::clone(&account) };
                 *self.cached.lock() = Some(found);
                 account
             }
         };
+
         // The certificate was valid during the handshake, but may have expired since.
         match is_expired(&account) {
             true => Err(AuthError::Rejected),

@@ -28,6 +28,7 @@ pub fn parse_client_id(text: &str, bytes_max: usize) -> Result<ClientId, BadClie
     if text.len() > bytes_max {
         return Err(BadClientId::TooLong);
     }
+
     ClientId::new(text).map_err(|error| match error {
         ClientIdError::Empty => BadClientId::Empty,
         ClientIdError::TooLong => BadClientId::TooLong,
@@ -50,8 +51,10 @@ pub(crate) fn percent_decoded_bytes(raw: &str, plus_is_space: bool) -> Result<Co
     let Some(first) = bytes.iter().position(special) else {
         return Ok(Cow::Borrowed(bytes));
     };
+
     let mut decoded = Vec::with_capacity(bytes.len());
     decoded.extend_from_slice(&bytes[..first]);
+
     let mut rest = bytes[first..].iter();
     while let Some(&byte) = rest.next() {
         decoded.push(match byte {
@@ -64,6 +67,7 @@ pub(crate) fn percent_decoded_bytes(raw: &str, plus_is_space: bool) -> Result<Co
             other => other,
         });
     }
+
     Ok(Cow::Owned(decoded))
 }
 
@@ -87,6 +91,7 @@ impl From<BadClientId> for Problem {
             BadClientId::Null => "the client id contains U+0000",
             BadClientId::TooLong => "the client id is too long",
         };
+
         Problem::new(StatusCode::BAD_REQUEST, "bad_client_id", detail)
     }
 }

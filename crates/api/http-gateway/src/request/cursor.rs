@@ -40,6 +40,7 @@ pub(crate) fn decode(cluster: &str, query: &ClientListQuery, text: &str) -> Resu
     if version != VERSION || flag > 1 {
         return Err(BadCursor);
     }
+
     let after = String::from_utf8(after.to_vec()).map_err(|_| BadCursor)?;
     let place = PageCursor { after, and_all_it_begins: flag == 1 };
     if *found == checksum(cluster, query, &place) { Ok(place) } else { Err(BadCursor) }
@@ -56,14 +57,17 @@ fn checksum(cluster: &str, query: &ClientListQuery, place: &PageCursor) -> [u8; 
         hash.update((bytes.len() as u64).to_le_bytes());
         hash.update(bytes);
     };
+
     part(Some(cluster.as_bytes()));
     part(Some(prefix.as_bytes()));
     part(node.as_ref().map(|node| node.0.as_bytes()));
     part(username.as_ref().map(|username| username.as_bytes()));
     part(online.map(u8::from).as_ref().map(std::slice::from_ref));
+
     part(since.map(|since| since.0.to_le_bytes()).as_ref().map(<[u8; 8]>::as_slice));
     part(Some(&[VERSION, u8::from(place.and_all_it_begins)]));
     part(Some(place.after.as_bytes()));
+
     let digest = hash.finalize();
     std::array::from_fn(|place| digest[place])
 }
@@ -96,6 +100,7 @@ mod tests {
         fn arbitrary_text_and_modified_cursors_are_rejected(text in ".{0,60}", noise in vec(any::<u8>(), 0..60), at in 0_usize..80) {
             assert_eq!(decode("lab", &question(), &text), Err(BadCursor));
             assert_eq!(decode("lab", &question(), &URL_SAFE_NO_PAD.encode(&noise)), Err(BadCursor));
+
             let good = encode("lab", &question(), &id("device/1"));
             let mut bytes = URL_SAFE_NO_PAD.decode(&good).unwrap();
             let place = at % bytes.len();
@@ -110,6 +115,7 @@ mod tests {
         let cursor = encode("lab", &question(), &id("device/1"));
         assert!(decode("lab", &question(), &cursor).is_ok());
         assert_eq!(decode("other", &question(), &cursor), Err(BadCursor));
+
         let others = [
             ClientListQuery { prefix: "de".into(), ..question() },
             ClientListQuery { online: None, ..question() },
@@ -118,6 +124,7 @@ mod tests {
             ClientListQuery { node: Some(NodeName("n1".into())), ..question() },
             ClientListQuery { since: Some(ClusterTime(0)), ..question() },
         ];
+
         for other in others {
             assert_eq!(decode("lab", &other, &cursor), Err(BadCursor), "{other:?}");
         }

@@ -61,15 +61,18 @@ impl<'a> Parameters<'a> {
                 }
                 continue;
             };
+
             let bad = |error| match name {
                 "client_id" => BadParameter::ClientId(error),
                 _ => BadParameter::Invalid("a query parameter has an invalid percent-escape or is not valid UTF-8"),
             };
+
             let value = percent_decoded(value, true).map_err(bad)?;
             if found.insert(name, value.clone()).is_some_and(|first| first != value) {
                 return Err(BadParameter::Repeated(name));
             }
         }
+
         Ok(Parameters(found))
     }
 
@@ -125,6 +128,7 @@ impl From<BadParameter> for Problem {
                  since, limit and cursor"
             }
         };
+
         Problem::new(StatusCode::BAD_REQUEST, "bad_parameter", detail)
     }
 }
@@ -163,6 +167,7 @@ mod tests {
         };
         assert_eq!(number("60"), Ok(Some(60)));
         assert_eq!(number("007"), Ok(Some(7)));
+
         for bad in ["", "0", "61", "%2B5", "-1", "1.5", "1e1", "99999999999999999999999"] {
             assert_eq!(number(bad), Err(BadParameter::Invalid("1 to 60")), "{bad}");
         }

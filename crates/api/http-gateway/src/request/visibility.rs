@@ -68,11 +68,13 @@ impl<'a> Visibility<'a> {
             }
             _ => vec![true; clients.len()],
         };
+
         if is_isolated(self.deps, self.account) {
             for (is_visible, (client_id, user)) in visible.iter_mut().zip(clients) {
                 *is_visible = *is_visible && self.is_own(client_id, *user).await?;
             }
         }
+
         Ok(visible)
     }
 
@@ -86,6 +88,7 @@ impl<'a> Visibility<'a> {
                 is_visible = FleetKind::created_at(state.resources(), fleet).is_none_or(|created| created <= at_ms);
             });
         }
+
         is_visible
     }
 
@@ -97,9 +100,11 @@ impl<'a> Visibility<'a> {
         {
             return Ok(false);
         }
+
         if let Some(user) = user {
             return Ok(user == account.username);
         }
+
         let future = pin!(deps.queries.presence(client_id.clone()));
         let found = InRuntime { runtime: &deps.runtime, future }.await?;
         let owner: &str = found.client.as_ref().map_or(client_id.as_str(), |client| &client.facts.username);

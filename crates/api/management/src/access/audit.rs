@@ -54,14 +54,17 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let page = call.read_state(|state| -> Result<api::AuditPage, String> {
         let records = state.access().audit();
         filter.check_actions(records)?;
+
         let mut matching: Vec<&AuditRecord> = records.iter().filter(|record| filter.matches(record)).collect();
         if filter.after.is_none() {
             matching.reverse();
         }
+
         let audit: Vec<api::AuditRecord> = matching.iter().copied().take(limit).map(view).collect();
         let next = audit.last().filter(|_| matching.len() > limit).map(|last| last.number);
         Ok(api::AuditPage { audit, next, incomplete: filter.spans_dropped_records(records, next) })
     })?;
+
     Ok(match page {
         Ok(page) => json(StatusCode::OK, &page),
         Err(detail) => UNKNOWN_ACTION.response_with_detail(&detail),

@@ -85,15 +85,18 @@ impl<'a> AuditFilter<'a> {
         if [by, actions, object].contains(&Some("")) {
             return Err(BadParameter::Invalid(EMPTY_ERROR));
         }
+
         let time = |name| given.number(name, 0..=u64::MAX, TIME_ERROR);
         let since = time("since")?.unwrap_or(0);
         let until = time("until")?.unwrap_or(u64::MAX);
         if UNIX_SECONDS.contains(&since) || UNIX_SECONDS.contains(&until) {
             return Err(BadParameter::Invalid(TIME_ERROR));
         }
+
         if since >= until {
             return Err(BadParameter::Invalid("since must be earlier than until"));
         }
+
         Ok(AuditFilter {
             by,
             actions: actions.into_iter().flat_map(|list| list.split(',')).map(str::trim).collect(),

@@ -39,6 +39,7 @@ pub(crate) fn resolve_expiry(call: &Call<'_>, at: Option<u64>, in_s: Option<u64>
         "invalid_expiry",
         "expires_in_s must be from 1 to 316224000, expires_at must be in the future, and only one of them may be set",
     );
+
     let access = &call.deps.access;
     match (at.map(WallTime::from_unix_ms), in_s) {
         (None, None) => Ok(None),
@@ -104,6 +105,7 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, name: String) ->
     if given.name.as_ref().is_some_and(|other| *other != name) {
         return Err(Problem::invalid("invalid_block_rule", "the name in the body does not match the name in the path"));
     }
+
     let rule = BlockRule {
         name: name.clone(),
         kind: given.kind.into(),
@@ -112,14 +114,17 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, name: String) ->
         expires_at: resolve_expiry(call, given.expires_at, given.expires_in_s)?,
         remark: given.remark,
     };
+
     rule.validate().map_err(|error| {
         with_invalid_value(request, &error, Problem::invalid("invalid_block_rule", policy_error_detail(&error)))
     })?;
+
     let now = call.deps.access.now();
     let caller = &call.caller;
     if CompiledBlockRules::new([&rule]).find_blocking_rule(None, caller.name(), caller.address(), now).is_some() {
         return Err(Problem::RULE_BLOCKS_CALLER);
     }
+
     let exists = call.read_state(|state| state.access().block_rules().contains_key(&name))?;
     call.submit_change(only_if, ManagedChange::PutBlockRule(Box::new(rule))).await?;
     object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &name)

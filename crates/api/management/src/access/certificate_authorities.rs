@@ -80,6 +80,7 @@ fn object_response(
 pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
     let given: api::GivenAuthority = body(request, BODY_ERROR).await?;
+
     let wrong = |detail| Problem::invalid("invalid_certificate", detail);
     let read = parse_uploaded_certificate(&given.certificate)
         .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
@@ -88,6 +89,7 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
             "the certificate is not a CA certificate: its basic constraints do not allow signing certificates",
         ));
     }
+
     if let Some(proof) = &given.verification_certificate {
         let cluster = call.read_state(|state| state.settings().map(|facts| facts.cluster_id.clone()))?;
         let proof = parse_uploaded_certificate(proof).filter(|proof| is_signed_by(&proof.der, &read.der));
@@ -96,6 +98,7 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
             return Err(wrong(VERIFICATION_ERROR));
         }
     }
+
     let id = certificate_id(&read.certificate.fingerprint);
     let authority = Authority {
         der: read.der,
@@ -106,6 +109,7 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
         registered_at: Default::default(),
         changed_at: Default::default(),
     };
+
     let exists = call.read_state(|state| state.access().authorities().contains_key(&id))?;
     call.submit_change(only_if, ManagedChange::RegisterAuthority { id: id.clone(), authority: Box::new(authority) })
         .await?;

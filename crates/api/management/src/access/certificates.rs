@@ -45,6 +45,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let limit = parameters.number("limit", 1..=PAGE_SIZES.1, LIMIT_ERROR)?.unwrap_or(PAGE_SIZES.0);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+
     let after = parameters.get("after").unwrap_or_default();
     let authority = parameters.get("authority");
     let wanted = parameters.get("state");
@@ -54,11 +55,13 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
             authority.is_none_or(|id| certificate.authority == id)
                 && wanted.is_none_or(|state| certificate.state.name() == state)
         });
+
         let certificates: Vec<api::Certificate> =
             following.by_ref().take(limit).map(|(id, one)| view(id, one)).collect();
         let next = following.next().and_then(|_| certificates.last()).map(|last| last.id.clone());
         api::Certificates { certificates, next }
     })?;
+
     Ok(json(StatusCode::OK, &page))
 }
 
@@ -98,17 +101,21 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
     let wrong = |detail| Problem::invalid("invalid_certificate", detail);
     let read = parse_uploaded_certificate(&given.certificate)
         .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
+
     let state = given.state.map_or(CertificateState::Active, CertificateState::from);
     if state == CertificateState::Revoked {
         return Err(wrong("cannot register a certificate as REVOKED; register it first, then revoke it"));
     }
+
     if given.client_id.as_ref().is_some_and(|id| rollcall_types::ClientId::new(id).is_err()) {
         return Err(wrong("client_id is not a valid client id"));
     }
+
     let known: Vec<(String, Vec<u8>)> = call.read_state(|state| {
         let all = state.access().authorities().iter();
         all.map(|(id, authority)| (id.clone(), authority.der.clone())).collect()
     })?;
+
     let signer = known.into_iter().find(|(_, authority)| is_signed_by(&read.der, authority));
     let (authority, _) = signer.ok_or(wrong(
         "the certificate is not signed by a registered certificate authority; register the authority first",
@@ -116,6 +123,7 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
     if given.dry_run {
         return Ok(condition::no_content());
     }
+
     let id = certificate_id(&read.certificate.fingerprint);
     let mut certificate = DeviceCertificate {
         serial: read.certificate.serial.clone(),
@@ -129,10 +137,12 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
         registered_at: Default::default(),
         changed_at: Default::default(),
     };
+
     // This also closes its connections behind a proxy, where only the name is known.
     if call.read_state(|state| ListedCertificates::new(state).contains(&certificate))? {
         certificate.state = CertificateState::Inactive;
     }
+
     let exists = call.read_state(|state| state.access().certificates().contains_key(&id))?;
     let change = ManagedChange::RegisterCertificate { id: id.clone(), certificate: Box::new(certificate) };
     call.submit_change(only_if, change).await?;
@@ -154,6 +164,7 @@ pub(crate) async fn set_state(call: &Call<'_>, request: &mut Request, id: String
     if state == CertificateState::PendingActivation {
         return Err(Problem::bad_json(STATE_BODY_ERROR));
     }
+
     call.submit_change(only_if, ManagedChange::SetCertificateState { id: id.clone(), state }).await?;
     object_response(call, request, StatusCode::OK, &id)
 }

@@ -32,29 +32,35 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
     if action != Action::Connect && (topic.is_empty() || given.client_id.is_none()) {
         return Err(Problem::bad_json(BODY_ERROR));
     }
+
     let topic_is_right = match action {
         Action::Connect => true,
         Action::Pub => check_topic_name(topic).is_ok(),
         Action::Sub => check_topic_filter(topic).is_ok(),
     };
+
     if !topic_is_right {
         return Err(Problem::bad_topic(
             "invalid topic: pub requires a topic name without wildcards, and sub requires a valid topic filter",
         ));
     }
+
     let qos = match given.qos {
         0 => QoS::AtMostOnce,
         1 => QoS::AtLeastOnce,
         2 => QoS::ExactlyOnce,
         _ => return Err(Problem::bad_json(BODY_ERROR)),
     };
+
     let claims = given.acl.as_deref().map(token_claims).transpose()?;
     let own_rules = claims.as_deref().map(CredentialRules::from_claims).transpose();
     let own_rules = own_rules.map_err(|error| {
         with_invalid_value(request, &error, Problem::invalid("invalid_acl", policy_error_detail(&error)))
     })?;
+
     // The role defaults to that of the stored user with this name.
     let stored = call.read_state(|state| state.user(&given.username).map(|user| user.role))?;
+
     // An empty user name stands for a client without credentials, as elsewhere in the API.
     let origin = if given.username.is_empty() { AccountOrigin::Anonymous } else { AccountOrigin::External };
     let account = Account {
@@ -64,6 +70,7 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
         certificate: given.certificate.map(|fields| Arc::new(fields.into())),
         ..Account::new(given.username, account_role(given.role.map(Role::from).or(stored).unwrap_or_default()))
     };
+
     let asked = PermissionRequest {
         action,
         client_id: given.client_id.as_deref(),
@@ -73,6 +80,7 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
         payload_bytes: 0,
         source: given.ip.unwrap_or(Ipv4Addr::LOCALHOST.into()),
     };
+
     let mut explanation = call.deps.admission.explain(&account, &asked);
     if action == Action::Connect
         && explanation.allowed
@@ -80,12 +88,14 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
     {
         explanation = explain_client_id(call, account, stored.is_some(), &client_id).await?.unwrap_or(explanation);
     }
+
     let explained = api::Explained {
         allowed: explanation.allowed,
         decided_by: explanation.decided_by.to_owned(),
         rule: explanation.rule,
         stored_user: stored.is_some(),
     };
+
     Ok(json(StatusCode::OK, &explained))
 }
 
@@ -105,6 +115,7 @@ async fn explain_client_id(
         Err(ClientIdDenial::Disabled | ClientIdDenial::Reserved) => "device_identity",
         Err(ClientIdDenial::OtherUser) => "client_id_binding",
     };
+
     Ok(Some(Explanation { allowed: false, decided_by, rule: None }))
 }
 

@@ -35,6 +35,7 @@ pub(crate) async fn start(call: &Call<'_>, request: &mut Request) -> Result<Resp
     let detail = username.as_ref().map(|name| format!("user {name:?}")).unwrap_or_default();
     let object = client_id.as_ref().map_or("clients", |id| id.as_str());
     call.record_audit(AuditAction::RefreshLogins, object, &detail).await?;
+
     let id: u64 = rand::random();
     call.in_runtime(call.deps.clients.start_refresh(id, LoginSelector { client_id, username })).await.ok_or(BUSY)?;
     respond(call, id).await
@@ -70,6 +71,7 @@ async fn respond(call: &Call<'_>, id: u64) -> Result<Response<Bytes>, Problem> {
     let RefreshCounts { unchanged, changed, revoked, deferred, failed } = progress.counts;
     let names = NodeNames::new(call);
     let finished = !progress.is_running;
+
     let silent = progress.unresponsive.iter().map(|node| format!("{} did not respond", names.node_name(Some(*node))));
     let causes: Vec<String> = progress.error.iter().cloned().chain(silent).collect();
     if finished && !causes.is_empty() {
@@ -78,6 +80,7 @@ async fn respond(call: &Call<'_>, id: u64) -> Result<Response<Bytes>, Problem> {
         let advice = INCOMPLETE.detail();
         return Ok(INCOMPLETE.response_with_detail(&format!("{causes} ({done} refreshed, {failed} failed); {advice}")));
     }
+
     let status = if finished { StatusCode::OK } else { StatusCode::ACCEPTED };
     Ok(json(status, &LoginRefresh { id: format!("{id:016x}"), finished, unchanged, changed, revoked, deferred }))
 }

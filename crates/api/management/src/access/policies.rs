@@ -67,16 +67,19 @@ fn object_response(
 )]
 pub(crate) async fn put(call: &Call<'_>, request: &mut Request, name: String) -> Result<Response<Bytes>, Problem> {
     reject_dry_run_parameter(request)?;
+
     let only_if = condition::from_request(request)?;
     let given: api::GivenPolicy = body(request, BODY_ERROR).await?;
     if given.name.as_ref().is_some_and(|other| *other != name) {
         return Err(Problem::invalid("invalid_policy", "the name in the body does not match the name in the path"));
     }
+
     let policy = Policy { name: name.clone(), ..Policy::from(given) };
     policy.validate().map_err(|error| {
         with_invalid_value(request, &error, Problem::invalid("invalid_policy", policy_error_detail(&error)))
     })?;
     check_storable(call, &policy)?;
+
     let exists = call.read_state(|state| state.policies().iter().any(|present| present.name == name))?;
     call.submit_change(only_if, ManagedChange::PutPolicy(Box::new(policy))).await?;
     object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &name)

@@ -43,6 +43,7 @@ pub(crate) async fn change(call: &Call<'_>, request: &mut Request) -> Result<Res
         (None, None, Some(name), None) => PolicyChange::Delete { name },
         _ => return Err(Problem::invalid("invalid_policy", BODY_ERROR)),
     };
+
     let result = if dry_run { preview(call, &change).await? } else { apply(call, change.into()).await? };
     Ok(json(StatusCode::OK, &result))
 }
@@ -56,11 +57,14 @@ fn validate(call: &Call<'_>, request: &Request, set: &PolicySet) -> Result<(), P
         if misnamed == Some(index) {
             return Err(blame(invalid("each policy needs a unique name"), ""));
         }
+
         if let Err(error) = policy.validate() {
             return Err(blame(invalid(policy_error_detail(&error)), &describe_value(&error)));
         }
+
         check_storable(call, policy).map_err(|problem| blame(problem, ""))?;
     }
+
     Ok(())
 }
 
@@ -91,6 +95,7 @@ async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<api::PolicyCh
         call.review.preview(&change.clone().into()).await.policy_impact;
     let changed =
         call.read_state(|state| state.policies_after(change))?.map_err(|refusal| refusal_problem(&refusal))?;
+
     let impact = api::PolicyImpact {
         clients_checked: total.clients_checked,
         clients_affected: total.clients_affected,
@@ -103,5 +108,6 @@ async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<api::PolicyCh
         complete: is_complete,
         unanswered: NodeNames::new(call).missing(&unresponsive_nodes),
     };
+
     Ok(api::PolicyChangeResult { impact: Some(impact), ..result(call, &changed) })
 }

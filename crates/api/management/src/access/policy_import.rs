@@ -30,6 +30,7 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     let policies = policies.into_iter().map(Into::into).collect();
     let import = PolicyImport { prefix, policies, position: place, replace };
     validate(request, &import)?;
+
     let plan = call.read_state(|state| state.plan_policy_import(&import))?;
     let plan = plan.map_err(|refusal| refusal_problem(&refusal))?;
     let result = if dry_run {
@@ -38,12 +39,14 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     } else {
         store(call, import, plan.result).await?
     };
+
     let result = match result {
         PolicyImportResult::Created => "created",
         PolicyImportResult::Replaced => "replaced",
         PolicyImportResult::Unchanged => "unchanged",
         PolicyImportResult::Exists => "exists",
     };
+
     let findings = call.review.findings().to_vec();
     Ok(json(StatusCode::OK, &api::ImportedPolicies { result: result.to_owned(), place: plan.position, findings }))
 }
@@ -52,19 +55,23 @@ fn validate(request: &Request, import: &PolicyImport) -> Result<(), Problem> {
     if DEFAULT_POLICY.starts_with(&import.prefix) {
         return Err(Problem::invalid("invalid_policy", PREFIX_ERROR));
     }
+
     let invalid = |index: usize, detail| {
         let cause = format!("policies[{index}] ({:?}) is invalid", import.policies[index].name);
         with_cause(request, Problem::invalid("invalid_policy", detail), &cause)
     };
+
     if let Some(index) = import.first_misnamed() {
         return Err(invalid(index, NAME_ERROR));
     }
+
     for (index, policy) in import.policies.iter().enumerate() {
         policy.validate().map_err(|error| invalid(index, policy_error_detail(&error)))?;
         if policy.pattern_with_mosquitto_variable().is_some() {
             return Err(invalid(index, MOSQUITTO_VARIABLE_HINT));
         }
     }
+
     Ok(())
 }
 

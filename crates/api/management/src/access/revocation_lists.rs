@@ -60,12 +60,15 @@ pub(crate) fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Problem>
 )]
 pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let file = body::read(request, api::REVOCATION_LIST_BYTES_MAX, TOO_LARGE).await?;
+
     // The issuer may just have been registered through another node.
     call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
+
     let mut authorities = call.deps.access.listener_trust().authorities;
     call.read_state(|state| {
         authorities.extend(state.access().authorities().values().map(|authority| authority.der.clone()));
     })?;
+
     let verified = call.deps.runtime.spawn_blocking(move || verify_revocation_list(&file, &authorities)).await;
     let list = verified.map_err(|_| INVALID)?.map_err(|error| with_cause(request, INVALID, &error.to_string()))?;
     let early_s = list.this_update_s.saturating_sub(call.deps.access.wall_time().unix_ms() / 1000);
@@ -73,6 +76,7 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
         let cause = format!("the list is dated {early_s} s in the future; check the clocks of the CA and the node");
         return Err(with_cause(request, INVALID, &cause));
     }
+
     let stored = call.read_state(|state| state.revocation_lists().get(&list.id).cloned())?;
     match submit(call, RevocationListUpdate::new(&list, stored.as_ref())).await {
         // The stored list has changed meanwhile. A whole list does not depend on it.
@@ -81,6 +85,7 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
         }
         result => result?,
     }
+
     Ok(json(if stored.is_some() { StatusCode::OK } else { StatusCode::CREATED }, &view(call, &list)))
 }
 

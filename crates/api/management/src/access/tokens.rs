@@ -60,6 +60,7 @@ pub(crate) fn whoami(call: &Call<'_>) -> Response<Bytes> {
         Role::Operator => api::Role::Operator,
         Role::Admin => api::Role::Admin,
     };
+
     let caller = api::Whoami {
         name: account.username.clone(),
         role: role.into(),
@@ -67,6 +68,7 @@ pub(crate) fn whoami(call: &Call<'_>) -> Response<Bytes> {
         fleets: fleets(&account.restriction),
         person: account.api_token.as_deref().and_then(person),
     };
+
     json(StatusCode::OK, &caller)
 }
 
@@ -113,9 +115,11 @@ pub(crate) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Resp
     if given.role == api::Role::Client {
         return Err(Problem::invalid("invalid_token", "a token's role must be viewer, operator or admin"));
     }
+
     if given.remark.len() > TOKEN_REMARK_BYTES_MAX {
         return Err(Problem::invalid("invalid_token", "remark must be at most 256 bytes long"));
     }
+
     let restriction = checked_restriction(call, request, &given).await?;
     let expires_at = resolve_expiry(call, given.expires_at, given.expires_in_s)?;
     let issued = call.deps.access.issue_token();
@@ -130,6 +134,7 @@ pub(crate) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Resp
         restriction,
         sign_in: None,
     };
+
     let shown = call.read_state(|state| view(state, &token))?;
     call.submit_change(Condition::Absent, ManagedChange::AddToken(Box::new(token))).await?;
     Ok(json(StatusCode::CREATED, &api::Issued { token: issued.plaintext, shown }))
@@ -147,8 +152,10 @@ async fn checked_restriction(
     if restriction.is_unrestricted() {
         return Ok(restriction);
     }
+
     let invalid = |cause: String| with_cause(request, INVALID_RESTRICTION, &cause);
     restriction.validate(given.role.into()).map_err(|error| invalid(error.to_string()))?;
+
     // A fleet may just have been created through another node.
     call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
     for name in given.fleets.iter().flatten() {
@@ -156,6 +163,7 @@ async fn checked_restriction(
             return Err(invalid(format!("there is no fleet named {name:?}")));
         }
     }
+
     Ok(restriction)
 }
 

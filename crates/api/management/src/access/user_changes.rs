@@ -18,6 +18,7 @@ pub(crate) async fn put(
     // Validate the user first, because hashing is expensive.
     validate(username, role)?;
     call.read_state(|state| reject_reserved(state, username))??;
+
     let hashed = hash_password(call, password).await?;
     let keys = scram_keys_change(username, &hashed);
     let user = User { username: username.to_owned(), password_hash: hashed.hash, role };
@@ -92,5 +93,6 @@ pub(super) fn user_problem(error: UserError) -> Problem {
         }
         UserError::InvalidHash => "the password cannot be stored",
     };
+
     Problem::invalid("invalid_user", detail)
 }

@@ -24,10 +24,12 @@ pub(crate) async fn delete(call: &Call<'_>, request: &mut Request) -> Result<Res
     if usernames.len() > NAMES_MAX {
         return Err(Problem::invalid("invalid_user", "a request may delete at most 2000 users"));
     }
+
     for (position, name) in usernames.iter().enumerate() {
         let user = User { username: name.clone(), password_hash: "$".to_owned(), role: Role::Client };
         user.validate().map_err(|error| user_problem(error).with_position(position))?;
     }
+
     let change = ManagedChange::DeleteUsers(usernames.into_iter().collect());
     call.submit_change(Condition::Always, change).await?;
     Ok(condition::no_content())

@@ -47,6 +47,7 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     if users.len() > USERS_PER_REQUEST_MAX || clear_passwords > CLEAR_PASSWORDS_MAX {
         return Err(Problem::invalid("invalid_user", TOO_MANY_ERROR));
     }
+
     let (mut report, mut candidates) = validate_all(users);
     let plans = call.read_state(|state| {
         candidates.retain(|candidate| {
@@ -54,10 +55,12 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
             report[candidate.index].detail = Some(problem.detail().to_owned());
             false
         });
+
         let plans: Vec<_> = candidates.iter().map(|candidate| candidate.plan(state, replace)).collect();
         let new_users = plans.iter().filter(|plan| **plan == UserImportResult::Created).count();
         state.ensure_can_import_users(new_users).map(|()| plans)
     })?;
+
     let mut plans = plans.map_err(|refusal| refusal_problem(&refusal))?.into_iter();
     candidates.retain(|candidate| {
         plans
@@ -65,9 +68,11 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
             .inspect(|plan| set_result(&mut report[candidate.index], *plan))
             .is_some_and(UserImportResult::is_change)
     });
+
     if !dry_run && !candidates.is_empty() {
         store(call, candidates, replace, &mut report).await?;
     }
+
     Ok(json(StatusCode::OK, &api::ImportedUsers { users: report }))
 }
 
@@ -82,16 +87,19 @@ fn validate_all(users: Vec<api::GivenImportedUser>) -> (Vec<api::ImportedUser>, 
             true => validate(given),
             false => Err("the user name occurs earlier in this request"),
         };
+
         let detail = secret.as_ref().err().copied().map(str::to_owned);
         report.push(api::ImportedUser { username: username.clone(), result: "invalid".to_owned(), role: None, detail });
         candidates.extend(secret.ok().map(|secret| Candidate { index, username, secret }));
     }
+
     (report, candidates)
 }
 
 fn validate(given: api::GivenImportedUser) -> Result<Secret, &'static str> {
     let user = User { username: given.username, password_hash: "$".to_owned(), role: Role::Client };
     user.validate().map_err(|error| user_problem(error).detail())?;
+
     match (given.password, given.password_hash) {
         (Some(password), None) => {
             check_password_length(&password).map_err(|problem| problem.detail())?;
@@ -122,6 +130,7 @@ async fn store(
         indexes.push(index);
         users.push(UserCredentials { username, password_hash: PasswordHash(hash), scram_keys });
     }
+
     let change = ManagedChange::ImportUsers(UserImport { users: users.clone(), replace });
     let is_applied = call.commit_change(Condition::Always, change).await? == ClusterOutcome::Done;
     call.read_state(|state| {
@@ -155,6 +164,7 @@ fn set_result(user: &mut api::ImportedUser, result: UserImportResult) {
         UserImportResult::Exists(role) => ("exists", Some(role)),
         UserImportResult::Deleted => ("deleted", None),
     };
+
     user.result = name.to_owned();
     user.role = role.map(Into::into);
 }

@@ -49,9 +49,11 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let role = role.transpose().map_err(|_| BadParameter::Invalid(ROLE_ERROR))?.map(Role::from);
     let filter = UserFilter { text: SearchText::new(parameters.get("search").unwrap_or_default()), role };
     let mut page = api::Users::default();
+
     if parameters.flag("count", "count must be true or false")? {
         page.total = Some(count(call, &filter).await?);
     }
+
     scan(call, &filter, parameters.get("after").unwrap_or_default(), |user| {
         if page.users.len() < limit {
             page.users.push(api::User { username: user.username.clone(), role: user.role.into() });
@@ -61,6 +63,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         page.next.is_none()
     })
     .await?;
+
     Ok(json(StatusCode::OK, &page))
 }
 
@@ -68,12 +71,14 @@ async fn count(call: &Call<'_>, filter: &UserFilter) -> Result<u64, Problem> {
     if filter.role.is_none() && filter.text == SearchText::default() {
         return call.read_state(|state| state.users().len() as u64);
     }
+
     let mut total = 0;
     scan(call, filter, "", |_| {
         total += 1;
         true
     })
     .await?;
+
     Ok(total)
 }
 
@@ -95,8 +100,10 @@ async fn scan(
                     return Some(user.username.clone());
                 }
             }
+
             None
         })?;
+
         let Some(name) = resume_after else { return Ok(()) };
         after = name;
         tokio::task::yield_now().await;

@@ -32,6 +32,7 @@ fn object_response(
         let scram = state.access().scram_keys(name).is_some();
         state.user(name).map(|user| (user.tag(), user.role, scram))
     })?;
+
     let (tag, role, scram) = found.ok_or(Problem::NO_SUCH_USER)?;
     Ok(condition::json_with_etag(
         request,
@@ -58,8 +59,10 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String
             "the username in the body does not match the username in the path",
         ));
     }
+
     // A stale copy would reset an omitted role, or miss a user that was just created through another node.
     call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
+
     let present = call.read_state(|state| state.user(&username).map(|user| user.role))?;
     let status = if present.is_some() { StatusCode::OK } else { StatusCode::CREATED };
     match (given.password, given.role.map(Role::from), present) {
@@ -73,6 +76,7 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String
         (None, _, None) => return Err(Problem::invalid("invalid_user", "a new user needs a password")),
         (None, None, Some(_)) => return Err(Problem::bad_json(BODY_ERROR)),
     }
+
     object_response(call, request, status, &username)
 }
 

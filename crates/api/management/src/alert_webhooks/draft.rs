@@ -59,16 +59,20 @@ impl<'a> Draft<'a> {
         if let Some(missing) = content.uses.iter().find(|used| self.after.get(used).is_none()) {
             return Err(refused::<K>(name, ClusterRefusal::UsedResourceMissing { key: missing.clone() }));
         }
+
         let stored = self.before.get(&key).map(|stored| &stored.content);
         if stored.is_none() && self.before.count(K::PATH) >= K::COUNT_MAX as usize {
             return Err(refused::<K>(name, ClusterRefusal::TooMany { limit: K::COUNT_MAX }));
         }
+
         let is_changed = stored != Some(&content);
         self.warnings.extend(warning);
+
         // The caller's precondition applies even to an unchanged alert rule.
         if is_changed || K::PATH == AlertRuleKind::PATH {
             self.push(&key, ResourceChange::Put(ResourcePut { key: key.clone(), content, count_max: K::COUNT_MAX }));
         }
+
         Ok(is_changed)
     }
 
@@ -79,6 +83,7 @@ impl<'a> Draft<'a> {
         if let Some((stored, fields)) = stored.as_ref().zip(body.as_object_mut()) {
             fields.insert("remark".to_owned(), stored["remark"].clone());
         }
+
         if self.put::<FleetKind>(name, body)? && stored.is_some() {
             let detail = format!(
                 "fleet {name:?} already exists with other patterns or properties; omit them to use it as it is, or \
@@ -86,6 +91,7 @@ impl<'a> Draft<'a> {
             );
             return Err(DetailedProblem::new(RESOURCE_IN_USE, detail));
         }
+
         Ok(())
     }
 
@@ -99,12 +105,14 @@ impl<'a> Draft<'a> {
                 return Err(DetailedProblem::new(RESOURCE_IN_USE, detail));
             }
         }
+
         let kind = DynResourceKind::of::<SinkKind>();
         let stored = self.before.get(&sink).map(|stored| kind.public_fields(&stored.content.body, Role::Admin));
         let is_changed = self.put::<SinkKind>(name, parts::sink(stored.unwrap_or_default(), webhook))?;
         if self.before.get(&rule).is_none() {
             self.put::<RuleKind>(name, parts::rule(name))?;
         }
+
         Ok(is_changed)
     }
 
@@ -130,6 +138,7 @@ impl<'a> Draft<'a> {
         let Draft { call, name, before, after, changes, .. } = self;
         let kind = DynResourceKind::of::<AlertRuleKind>();
         let operations = ResourceOperations::new(call, &kind);
+
         // The audit record of a batch names only the kinds, but that of a single change names the resource.
         let (only_if, change) = match changes.as_slice() {
             [(only_if, ResourceChange::Put(put))] => {
@@ -137,6 +146,7 @@ impl<'a> Draft<'a> {
             }
             _ => (Condition::Always, ManagedChange::ChangeResources(ResourceBatch(changes))),
         };
+
         let result = call.in_runtime(operations.submit(only_if, change)).await;
         result.map_err(|error| match error {
             ResourceError::Refused(ClusterRefusal::ConditionFailed) => {
@@ -144,10 +154,12 @@ impl<'a> Draft<'a> {
             }
             other => DetailedProblem::of(other, &kind, name),
         })?;
+
         let [sink, _] = parts::keys(name);
         if before.get(&sink).is_some() && after.get(&sink).is_none() {
             call.in_runtime(call.deps.integration.wait_until_removed(SinkKind::PATH, name)).await;
         }
+
         Ok(())
     }
 }

@@ -54,6 +54,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, DetailedProblem> 
         let url = sink.body.fields.get("url").and_then(Value::as_str).unwrap_or_default().to_owned();
         AlertWebhook { problem: delivery_problem(&resources, &sink.body.name), rule: sink.body.name, url }
     });
+
     Ok(json(StatusCode::OK, &AlertWebhooks { webhooks: webhooks.collect() }))
 }
 
@@ -81,12 +82,15 @@ pub(crate) async fn set_up(
     if remove_webhook && webhook.is_some() {
         return Err(INVALID_RESOURCE.with_detail("remove_webhook: cannot be combined with webhook").into());
     }
+
     let mut draft = Draft::new(call, name, &only_if).await?;
     if let Some((fleet_name, fleet)) = rule["fleet"].as_str().zip(fleet) {
         draft.create_fleet(fleet_name, fleet)?;
     }
+
     draft.put::<AlertRuleKind>(name, rule)?;
     let mut tested = false;
+
     if remove_webhook {
         draft.delete_webhook();
     } else if let Some(webhook) = webhook
@@ -95,10 +99,12 @@ pub(crate) async fn set_up(
         call.in_runtime(call.deps.integration.wait_until_writable(name)).await.map_err(|_| CHANGE_PENDING)?;
         tested = !webhook.skip_test && !call.review.is_dry_run();
     }
+
     if tested {
         let hint = draft.warnings.first().map(|warning| format!("; {}", warning.message)).unwrap_or_default();
         notification::send(call, &draft.after, name, &format!("{hint}; nothing was changed")).await?;
     }
+
     let warnings = std::mem::take(&mut draft.warnings).into_iter().map(warning_response).collect();
     draft.commit().await?;
     Ok(json(StatusCode::OK, &AlertSetup { tested, warnings }))
@@ -135,15 +141,18 @@ pub(crate) async fn delete_with_rule(
 ) -> Result<Response<Bytes>, DetailedProblem> {
     let only_if = condition::from_request(request)?;
     mute_expiry::delete_expired(call).await?;
+
     let mut draft = Draft::new(call, name, &only_if).await?;
     let key = ResourceKey::new(AlertRuleKind::PATH, name);
     if draft.after.get(&key).is_some() {
         draft.delete(&key);
     }
+
     draft.delete_webhook();
     if draft.is_empty() {
         return Err(DetailedProblem::new(UNKNOWN_RESOURCE, format!("there is no alert rule named {name:?}")));
     }
+
     draft.commit().await?;
     Ok(condition::no_content())
 }

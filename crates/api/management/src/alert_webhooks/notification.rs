@@ -31,14 +31,17 @@ pub(super) async fn send(
     };
     let alert_rule: Value = body(resources, AlertRuleKind::PATH, name).ok_or(INVALID_RESOURCE)?;
     let rule: RuleSettings = body(resources, RuleKind::PATH, name).ok_or(INVALID_RESOURCE)?;
+
     let sink: SinkSettings = body(resources, SinkKind::PATH, name).ok_or(INVALID_RESOURCE)?;
     let sink = SinkKind::compile(vec![(name.to_owned(), sink)]).remove(name).ok_or(INVALID_RESOURCE)?;
     if let Some(problem) = delivery_problem(resources, name) {
         return Err(failed(problem));
     }
+
     let record = record(name, &alert_rule, &rule).map_err(failed)?;
     let object = format!("{}/{name}", SinkKind::PATH);
     call.record_audit(AuditAction::TestConnection, &object, &sink.endpoint).await?;
+
     let result = integration::run(call, call.deps.integration.send_test_record(name, &sink, record)).await?;
     result.map_err(|error| failed(error.message))
 }
@@ -52,6 +55,7 @@ fn record(name: &str, alert_rule: &Value, rule: &RuleSettings) -> Result<Record,
         "kind": alert_rule["kind"], "clientid": CLIENT_ID, "message": format!("Test of alert rule {name}"),
         "since": now, "raised_at": now, "timestamp": now,
     });
+
     let content_type = Some("application/json".to_owned());
     let message = Arc::new(Message {
         topic: EventKind::AlertRaised.topic().to_owned(),
@@ -60,6 +64,7 @@ fn record(name: &str, alert_rule: &Value, rule: &RuleSettings) -> Result<Record,
         retain: false,
         properties: MessageProperties { utf8_payload: true, content_type, ..MessageProperties::default() },
     });
+
     let client_id = ClientId::new(CLIENT_ID).map_err(|error| error.to_string())?;
     let mut record = Record { id, client_id, username: "".into(), address: "".into(), message };
     let statement = RuleStatement::compile(&rule.sql, rule.dialect, name).map_err(|error| error.to_string())?;
@@ -70,9 +75,11 @@ fn record(name: &str, alert_rule: &Value, rule: &RuleSettings) -> Result<Record,
              right for real alerts, append `OR payload.event = 'alert.test'` to it"
         ));
     }
+
     if let Some(output) = result.records.first() {
         Arc::make_mut(&mut record.message).payload = output.to_string().into_bytes();
     }
+
     Ok(record)
 }
 

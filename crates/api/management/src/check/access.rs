@@ -21,18 +21,22 @@ pub(super) fn of(changes: &ChangeSet) -> Vec<ChangeFinding> {
     let before = changes.block_rule.before.as_ref();
     let after = changes.block_rule.after.as_ref();
     findings.extend(before.and_then(|before| of_lifted_block(before, after)));
+
     if let Some(rule) = after {
         let texts = [("include", &rule.include)].into_iter().chain(rule.excludes.iter().map(|one| ("excludes", one)));
         findings.extend(texts.filter_map(|(field, text)| patterns::of_text(BLOCK_RULES, &rule.name, field, text)));
     }
+
     findings.extend(changes.trust.as_ref().map(|TrustChange { section, id, is_active }| match is_active {
         true => ChangeFinding::note("trust_granted", section, id, "devices may log in with it"),
         false => ChangeFinding::warning("trust_withdrawn", section, id, TRUST_WITHDRAWN),
     }));
+
     if let Some((section, id)) = &changes.listed_certificate {
         let message = "a stored revocation list revokes it, so no device can log in with it, whatever its state";
         findings.push(ChangeFinding::warning("certificate_listed", section, id, message));
     }
+
     findings.extend(of_sso_names(changes));
     findings
 }
@@ -44,10 +48,12 @@ fn of_sso_names(changes: &ChangeSet) -> Option<ChangeFinding> {
     if names.is_empty() || changes.resources.after.count(PROVIDERS) == 0 {
         return None;
     }
+
     let message = format!(
         "names that start with sso: match the policies for single sign-on, and new ones are rejected; rename {}",
         quoted(names)
     );
+
     Some(ChangeFinding::warning("name_reserved", USERS, "", message))
 }
 
@@ -65,6 +71,7 @@ fn of_lifted_block(before: &BlockRule, after: Option<&BlockRule>) -> Option<Chan
         Some(after) => after.excludes.iter().filter(|one| !before.excludes.contains(one)).collect(),
         None => vec![&before.include],
     };
+
     let unless = if after.is_some_and(|after| after.include != before.include) {
         ", except where its new pattern matches"
     } else {

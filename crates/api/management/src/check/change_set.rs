@@ -52,6 +52,7 @@ impl ChangeSet {
     /// Returns `None` for a kind of change that has no findings. The match is exhaustive, so that no new kind is missed.
     pub(crate) fn of(state: &ClusterState, change: &ManagedChange) -> Option<Self> {
         use ManagedChange as Change;
+
         let mut set = ChangeSet::new(state);
         let block_rule = |name: &str| state.access().block_rules().get(name).cloned();
         match change {
@@ -113,6 +114,7 @@ impl ChangeSet {
             | Change::Drain { .. }
             | Change::Note { .. } => return None,
         }
+
         Some(set)
     }
 

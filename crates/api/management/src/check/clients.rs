@@ -48,17 +48,21 @@ pub(super) async fn of_policies(live: &Live, changes: &ChangeSet) -> (ClusterPol
         ("publishes_denied", "clients that lose a permission to publish (at least)", total.clients_losing_publish),
         ("subscriptions_suspended", "subscriptions suspended", total.subscriptions_suspended),
     ];
+
     let mut findings = Vec::new();
     for (code, label, count) in losses.into_iter().filter(|(.., count)| *count > 0) {
         findings.push(ChangeFinding::warning(code, POLICIES, "", format!("{label}: {count}")));
     }
+
     if total.subscriptions_resumed > 0 {
         let message = format!("subscriptions resumed: {}", total.subscriptions_resumed);
         findings.push(ChangeFinding::note("subscriptions_resumed", POLICIES, "", message));
     }
+
     if !impact.is_complete && policies.before != policies.after {
         findings.push(not_checked(POLICIES, "", "the clients"));
     }
+
     (impact, findings)
 }
 
@@ -67,6 +71,7 @@ pub(super) async fn of_deleted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
     let Some(first) = names.first() else { return Vec::new() };
     let only = (names.len() == 1).then_some(first.as_str());
     let mut sessions = BTreeMap::<&String, (Tally, u64)>::new();
+
     let search = SessionSearch { text: SearchText::new(only.unwrap_or_default()), ..SessionSearch::default() };
     let page = |window| live.deps.diagnostics.search_sessions(search.clone(), window);
     let all_sessions = visit_pages(live, page, |session| {
@@ -77,6 +82,7 @@ pub(super) async fn of_deleted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
         }
     })
     .await;
+
     let mut online = BTreeMap::<&String, Tally>::new();
     let filter = ClientFilter { username: only.map(str::to_owned), online: Some(true), ..ClientFilter::default() };
     let all_clients = visit_clients(live, filter, |FoundClient { summary, .. }| {
@@ -85,14 +91,17 @@ pub(super) async fn of_deleted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
         }
     })
     .await;
+
     let mut findings = Vec::new();
     findings
         .extend(all_sessions.and(all_clients).is_none().then(|| not_checked(USERS, "", "the clients and sessions")));
+
     for (name, (Tally { count, examples }, queued)) in sessions {
         let message =
             format!("sessions that are deleted: {count} ({}); their queued messages: {queued}", quoted(examples));
         findings.push(ChangeFinding::warning("sessions_deleted", USERS, name, message));
     }
+
     findings.extend(online.iter().filter_map(|(name, tally)| tally.disconnected(USERS, name)));
     findings
 }
@@ -106,6 +115,7 @@ pub(super) async fn of_block_rule(live: &Live, changes: &ChangeSet) -> Vec<Chang
         BlockKind::Username if prefix == rule.include => filter.username = Some(prefix),
         BlockKind::Username | BlockKind::Address => {}
     }
+
     let compiled = CompiledBlockRules::new([rule]);
     let mut online = Tally::default();
     let mut offline = Tally::default();
@@ -120,6 +130,7 @@ pub(super) async fn of_block_rule(live: &Live, changes: &ChangeSet) -> Vec<Chang
         }
     })
     .await;
+
     let incomplete = all.is_none().then(|| not_checked(BLOCK_RULES, &rule.name, "the clients"));
     let message =
         format!("offline clients that cannot connect again: {} ({})", offline.count, quoted(&offline.examples));
@@ -145,6 +156,7 @@ pub(super) async fn of_demoted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
             });
         }
     }
+
     findings
 }
 
@@ -155,10 +167,12 @@ async fn count_suspended(live: &Live, username: &str) -> Option<u64> {
         addresses.insert(summary.client_id, ip_of(&address));
     })
     .await?;
+
     let [before, after] = [AccountRole::Viewer, AccountRole::Client].map(|role| Account::new(username, role));
     let mut count = 0_u64;
     let mut next = None;
     let _slot = live.query(live.search_slots.acquire()).await?;
+
     loop {
         let search = SubscriptionSearch { text: SearchText::new("$"), ..SubscriptionSearch::default() };
         let window = Window::new(false, next, PAGE_ROWS);
@@ -169,11 +183,13 @@ async fn count_suspended(live: &Live, username: &str) -> Option<u64> {
                 qos: row.qos,
                 ..PermissionRequest::subscribe(row.client_id.as_str(), &row.filter, *ip)
             };
+
             let admission = &live.deps.admission;
             count += u64::from(
                 admission.is_action_allowed(&before, &request) && !admission.is_action_allowed(&after, &request),
             );
         }
+
         next = found.page.next;
         if next.is_none() {
             return found.unresponsive_nodes.is_empty().then_some(count);

@@ -20,14 +20,17 @@ const PAGE_ROWS: u16 = 1_000;
 pub(super) async fn of_selectors(live: &Live, changes: &ChangeSet) -> Vec<ChangeFinding> {
     let mut keys = changes.resource_keys.clone();
     keys.retain(|key| [FleetKind::PATH, AlertMuteKind::PATH].contains(&key.kind.as_str()));
+
     if keys.is_empty() {
         return Vec::new();
     }
+
     let fleets = ResourceSnapshot::new(changes.resources.after.clone()).compiled::<FleetKind>().to_vec();
     let mut checks = Vec::new();
     for key in &keys {
         checks.push(of_resource(live, changes, &fleets, key));
     }
+
     let found: Vec<_> = stream::iter(checks).buffered(QUERIES_IN_FLIGHT_MAX).collect().await;
     found.into_iter().flatten().flatten().collect()
 }
@@ -52,6 +55,7 @@ async fn of_resource(
             Vec::from_iter(warning.map(|warning| client_id.map_or(warning, of_missing_member)))
         })
     };
+
     Some(match warnings {
         Some(warnings) => {
             warnings.into_iter().map(|one| about(key, &one.code, one.message).in_field(&one.field)).collect()
@@ -82,14 +86,17 @@ impl Search<'_> {
         if goals.is_empty() {
             goals.push(Goal::Properties);
         }
+
         for goal in goals {
             let prefix = match (&goal, &self.fleet.client_ids[..]) {
                 (Goal::ClientId(pattern), _) | (_, [pattern]) => literal_prefix(pattern.as_str()),
                 _ => "",
             };
+
             if self.fleet.properties.is_empty() {
                 self.scan_clients(&goal, prefix).await?;
             }
+
             // A device that has never connected has no user.
             if self.fleet.users.is_empty() || !self.fleet.properties.is_empty() {
                 for partition in 0..self.live.deps.identities.partitions() {
@@ -97,6 +104,7 @@ impl Search<'_> {
                 }
             }
         }
+
         Some(self.rest)
     }
 
@@ -122,6 +130,7 @@ impl Search<'_> {
         if let Goal::User(user) = goal {
             query.username = Some(user.as_str().to_owned()).filter(|name| literal_prefix(name) == name);
         }
+
         while self.lacks(goal) {
             let page = self.live.query(self.live.deps.queries.clients(query.clone())).await?;
             for listed in &page.clients {
@@ -130,6 +139,7 @@ impl Search<'_> {
             let Some(next) = page.next else { break };
             query.from = Some(PageCursor { after: next.as_str().to_owned(), and_all_it_begins: false });
         }
+
         Some(())
     }
 
@@ -152,6 +162,7 @@ impl Search<'_> {
                 }
             }
         }
+
         Some(())
     }
 }

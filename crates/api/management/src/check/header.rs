@@ -28,10 +28,12 @@ fn encode(findings: &[ChangeFinding]) -> String {
         }
         items.push(item);
     }
+
     if let rest @ [next, ..] = &findings[items.len()..] {
         let more = ChangeFinding::note("more_findings", "", "", format!("further findings: {}", rest.len()));
         items.push(to_ascii(&ChangeFinding { severity: next.severity.clone(), ..more }));
     }
+
     format!("[{}]", items.join(","))
 }
 
@@ -43,6 +45,7 @@ fn to_ascii(finding: &ChangeFinding) -> String {
             _ => text += &format!("\\u{unit:04x}"),
         }
     }
+
     text
 }
 

@@ -68,6 +68,7 @@ pub(crate) async fn run(worker: &Worker, changes: ChangeSet, timeout: Duration) 
     let live = Live { deps, search_slots, deadline: Instant::now() + timeout };
     let mut task = JoinSet::new();
     task.spawn_on(report(live, Arc::new(changes)), &worker.deps.runtime);
+
     match task.join_next().await {
         Some(Ok(Some(report))) => report,
         _ => Report { findings: vec![not_checked("", "", "the change")], ..Report::default() },
@@ -85,6 +86,7 @@ async fn report(live: Live, changes: Arc<ChangeSet>) -> Option<Report> {
         resources::of_deletions(&live, &changes),
         devices::of_selectors(&live, &changes),
     );
+
     let mut findings =
         [of_policies, of_users, of_roles, of_blocks, of_deletions, of_settings.ok()?, of_selectors].concat();
     findings.extend(webhooks::of_open_alerts(&live, &changes).await);
@@ -101,6 +103,7 @@ fn of_settings(changes: &ChangeSet) -> Vec<ChangeFinding> {
         findings.extend(openings::of(&before, &after));
         findings.extend(patterns::of_policies(&after));
     }
+
     findings.extend(resources::of_settings(changes));
     findings.extend(webhooks::of(changes));
     findings

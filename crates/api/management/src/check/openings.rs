@@ -17,6 +17,7 @@ pub(super) fn of(before: &[Policy], after: &[Policy]) -> Vec<ChangeFinding> {
     let successors: HashMap<_, _> = origins.iter().zip(after).filter_map(|(at, new)| Some(((*at)?, new))).collect();
     let denies = before.iter().enumerate().filter(|(_, old)| old.effect == Effect::Deny);
     let mut findings: Vec<_> = denies.filter_map(|(at, old)| of_deny(old, successors.get(&at).copied())).collect();
+
     // The deny policies that follow the current one, the nearest last, each with its old position.
     let mut later_denies = Vec::<(usize, &Policy)>::new();
     let mut earliest = usize::MAX;
@@ -28,6 +29,7 @@ pub(super) fn of(before: &[Policy], after: &[Policy]) -> Vec<ChangeFinding> {
             earliest = earliest.min(origin.unwrap_or(usize::MAX));
             continue;
         }
+
         let old = origin.map(|at| &before[at]);
         let is_wider = old.is_none_or(|old| !covers(old, policy));
         if budget > 0 && (is_wider || Some(earliest) < origin) {
@@ -38,8 +40,10 @@ pub(super) fn of(before: &[Policy], after: &[Policy]) -> Vec<ChangeFinding> {
             });
             of_allows.extend(of_precedence(policy, passed.map(|(_, deny)| *deny)));
         }
+
         of_allows.extend(is_wider.then(|| of_allow(old, policy)));
     }
+
     findings.extend(of_allows.into_iter().rev());
     findings.extend((budget == 0).then(|| not_checked(POLICIES, "", "the order of the policies")));
     findings
@@ -52,6 +56,7 @@ fn origins(before: &[Policy], after: &[Policy]) -> Vec<Option<usize>> {
         |policy| Policy { name: String::new(), ..policy.clone() },
         |policy| Policy { name: policy.name.clone(), effect: policy.effect, ..Policy::end_of_list() },
     ];
+
     let mut origins = vec![None; after.len()];
     let mut is_taken = vec![false; before.len()];
     for key in keys {
@@ -59,10 +64,12 @@ fn origins(before: &[Policy], after: &[Policy]) -> Vec<Option<usize>> {
         for (at, old) in before.iter().enumerate().rev().filter(|(at, _)| !is_taken[*at]) {
             free.entry(key(old)).or_default().push(at);
         }
+
         for (origin, new) in origins.iter_mut().zip(after).filter(|(origin, _)| origin.is_none()) {
             *origin = free.get_mut(&key(new)).and_then(Vec::pop).inspect(|at| is_taken[*at] = true);
         }
     }
+
     origins
 }
 
@@ -80,6 +87,7 @@ fn of_allow(old: Option<&Policy>, new: &Policy) -> ChangeFinding {
         Some(old) => format!("allowed {}, and now allows {}", describe(old), describe(new)),
         None => format!("allows {}", describe(new)),
     };
+
     if has_all_topics(new) && !old.is_some_and(has_all_topics) {
         let cause = if new.resources.is_empty() { "; a policy without resources matches every topic" } else { "" };
         ChangeFinding::warning("allows_all_topics", POLICIES, &new.name, message + cause)
@@ -124,6 +132,7 @@ fn overlaps(one: &Policy, other: &Policy) -> bool {
             || other.resources.is_empty()
             || one.resources.iter().any(|a| other.resources.iter().any(|b| topics_overlap(a, b)))
     };
+
     let mut actions = one.actions.iter().filter(|action| other.actions.contains(action));
     names(&one.username, &other.username)
         && names(&one.client_id, &other.client_id)
@@ -159,16 +168,19 @@ fn topics_overlap(a: &str, b: &str) -> bool {
 fn describe(policy: &Policy) -> String {
     let actions: Vec<_> = policy.actions.iter().map(|action| format!("{action:?}").to_lowercase()).collect();
     let mut parts = vec![actions.join(", ")];
+
     if uses_topics(policy) {
         let is_all = policy.resources.is_empty();
         parts.push(format!("on {}", if is_all { "every topic".to_owned() } else { quoted(&policy.resources) }));
         parts.extend((policy.qos.len() < 3).then(|| format!("at QoS {:?}", policy.qos)));
+
         match policy.retain {
             RetainCondition::Retained => parts.push("if retained".to_owned()),
             RetainCondition::NotRetained => parts.push("unless retained".to_owned()),
             RetainCondition::Both => {}
         }
     }
+
     let conditions = [("user", &policy.username), ("client id", &policy.client_id), ("address", &policy.ip)];
     let clients: Vec<_> =
         conditions.iter().filter_map(|(label, value)| Some(format!("{label} {:?}", value.as_ref()?))).collect();
@@ -196,6 +208,7 @@ mod tests {
                 ..Policy::default_policy()
             })
         };
+
         text.split(';').filter_map(policy).collect()
     }
 

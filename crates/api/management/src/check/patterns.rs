@@ -22,6 +22,7 @@ pub(crate) fn has_share_prefix(policy: &Policy) -> bool {
 fn of_policy(policy: &Policy) -> Vec<ChangeFinding> {
     let Policy { name, effect, actions, resources, username, client_id, .. } = policy;
     let is_reserved = |topic: &String| BROKER_PREFIXES.iter().any(|prefix| topic.starts_with(prefix));
+
     let only_publishes = *effect == Effect::Allow && actions.contains(&Action::Pub) && !actions.contains(&Action::Sub);
     let names_topics = resources.iter().any(|topic| topic != "#" && topic != "*");
     let ignores_topics = actions.contains(&Action::Connect) && (*effect == Effect::Deny || actions.len() == 1);
@@ -39,6 +40,7 @@ fn of_policy(policy: &Policy) -> Vec<ChangeFinding> {
         ),
         (policy.pattern_with_mosquitto_variable().is_some(), "literal_placeholder", MOSQUITTO_VARIABLE_HINT),
     ];
+
     let found = problems.into_iter().filter(|(applies, ..)| *applies);
     let mut findings: Vec<_> =
         found.map(|(_, code, text)| ChangeFinding::warning(code, POLICIES, name, text)).collect();
@@ -47,6 +49,7 @@ fn of_policy(policy: &Policy) -> Vec<ChangeFinding> {
     {
         findings.extend(texts.iter().find_map(|text| of_text(POLICIES, name, field, text)));
     }
+
     findings
 }
 
@@ -58,6 +61,7 @@ pub(super) fn of_text(section: &str, name: &str, field: &str, text: &str) -> Opt
             format!("{text:?} is matched literally; policies have the variables ${{ClientId}} and ${{Username}}");
         return Some(ChangeFinding::warning("literal_placeholder", section, name, message).in_field(field));
     }
+
     // Commas belong to a certificate's subject, and to `substring(0,4)`.
     let problem = if text.contains(['\n', '\r']) || (text.contains([',', ';']) && !text.contains(['=', '('])) {
         "is matched as one value, not as a list"
@@ -73,6 +77,7 @@ pub(super) fn of_text(section: &str, name: &str, field: &str, text: &str) -> Opt
     } else {
         return None;
     };
+
     Some(ChangeFinding::warning("literal_text", section, name, format!("{text:?} {problem}")).in_field(field))
 }
 

@@ -46,6 +46,7 @@ pub(super) fn of_settings(changes: &ChangeSet) -> Vec<ChangeFinding> {
         let Some((kind, stored)) = DynResourceKind::find(&key.kind).zip(after.get(key)) else { continue };
         let warnings = (kind.warnings)(&key.name, &stored.content.body, &snapshot);
         findings.extend(warnings.into_iter().map(|one| about(key, one.code, one.message).in_field(&one.field)));
+
         let Some(body) = body_of(after, key).filter(|_| kind.secret_fields.is_empty()) else { continue };
         for field in SELECTOR_FIELDS {
             let value = field.split('.').fold(&body, |value, name| &value[name]);
@@ -53,6 +54,7 @@ pub(super) fn of_settings(changes: &ChangeSet) -> Vec<ChangeFinding> {
             findings.extend(values.find_map(|value| patterns::of_text(&key.kind, &key.name, field, value.as_str()?)));
         }
     }
+
     findings
 }
 
@@ -76,6 +78,7 @@ pub(super) async fn of_deletions(live: &Live, changes: &ChangeSet) -> Vec<Change
             checks.push(of_deletion(live, changes, key, body));
         }
     }
+
     let found: Vec<_> = stream::iter(checks).buffered(QUERIES_IN_FLIGHT_MAX).collect().await;
     found.into_iter().flatten().collect()
 }
@@ -107,10 +110,12 @@ async fn of_deletion(live: &Live, changes: &ChangeSet, key: &ResourceKey, body: 
             } else {
                 "are cleared"
             };
+
             ("alerts_cleared", "its open alerts", fate, open)
         }
         _ => return None,
     };
+
     match count {
         Some(0) => None,
         Some(count) => Some(about(key, code, format!("{what} ({count}) {fate}"))),
@@ -144,6 +149,7 @@ pub(crate) async fn backlog(
             .map(|source| Backlog { records: source.dead + source.retrying, ..Backlog::default() }),
         _ => Ok(Backlog::default()),
     };
+
     match result {
         Err(IntegrationError::NotFound) => Ok(Backlog::default()),
         result => result,

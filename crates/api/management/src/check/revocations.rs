@@ -116,9 +116,11 @@ async fn disconnected(
     let id = &list.id;
     let mut names = RevocationList::default();
     live.deps.access.inspect_state(&mut |state| names = proxy_names_blocked_with(state, list));
+
     let (mut impact, behind_proxy) = tokio::join!(impact_on_all_keys(live, reach, difference), impact_of(live, names));
     impact.total.merge(behind_proxy.total);
     impact.is_complete &= behind_proxy.is_complete;
+
     let count = impact.total.clients_losing_connect;
     let examples = quoted(impact.total.examples.iter().map(|client_id| client_id.as_str()));
     let message = format!("clients that are disconnected and lose their sessions: {count} ({examples})");

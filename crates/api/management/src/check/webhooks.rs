@@ -44,6 +44,7 @@ fn of_removed_headers(changes: &ChangeSet, name: &str) -> Option<ChangeFinding> 
         Some(body_of(resources, &key)?["headers"].as_object()?.keys().map(|name| name.to_ascii_lowercase()).collect())
     };
     let before = headers(&changes.resources.before)?;
+
     let after = headers(&changes.resources.after)?;
     let count = before.difference(&after).count();
     let message = format!("the stored headers that are not given again ({count}) are removed");
@@ -64,13 +65,16 @@ async fn of_new_route(live: &Live, changes: &ChangeSet, name: &str) -> Option<Ch
         let mut rule = body(resources, RuleKind::PATH).filter(|_| rule_problem(resources, name).is_none())?;
         Some((rule["sql"].take(), body(resources, SinkKind::PATH)?["url"].take()))
     };
+
     // An edited alert rule raises its alerts again.
     let rule =
         body(before, AlertRuleKind::PATH).filter(|old| Some(old) == body(after, AlertRuleKind::PATH).as_ref())?;
     (route(before) != Some(route(after)?)).then_some(())?;
+
     let Some(fleet) = live.query(live.deps.fleets.summary(rule["fleet"].as_str()?)).await else {
         return Some(not_checked(AlertRuleKind::PATH, name, "its open alerts"));
     };
+
     let alerts = fleet.rules.get(name)?;
     let [of_fleet, of_devices] =
         [alerts.fleet_alerts, alerts.device_alerts].map(|all| all.open.saturating_sub(all.muted));

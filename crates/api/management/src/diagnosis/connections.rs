@@ -21,10 +21,12 @@ pub(super) fn flapping(activity: &ClientActivity, now_ms: u64) -> Option<Finding
         .filter_map(|(_, connection)| connection.end.as_ref())
         .filter(|end| end.at_ms >= since_ms && NOT_FLAPPING.iter().all(|reason| end.reason != reason.name()))
         .collect();
+
     let count = |reason: &str| ends.iter().filter(|end| end.reason == reason).count();
     if ends.len() < DISCONNECTS_MIN && ends.len() - count(DisconnectReason::Normal.name()) < ABNORMAL_DISCONNECTS_MIN {
         return None;
     }
+
     let reason = ends.iter().map(|end| end.reason.as_str()).max_by_key(|reason| count(reason))?;
     let advice = match reason {
         "connection_lost" => "Check its network and power supply, and the idle timeout of any load balancer.",
@@ -33,11 +35,13 @@ pub(super) fn flapping(activity: &ClientActivity, now_ms: u64) -> Option<Finding
         "normal" => "It sends DISCONNECT itself; check whether it opens a connection for each message.",
         _ => "The broker closes the connection; check the client's denials and the audit log.",
     };
+
     let message = format!(
         "The client is flapping: it disconnected at least {} times in the last {FLAPPING_WINDOW_MINUTES} minutes, most \
          often with the reason {reason}. {advice}",
         ends.len()
     );
+
     Some(Finding { cause: "flapping".to_owned(), message, at: ends.iter().map(|end| end.at_ms).max() })
 }
 
@@ -49,6 +53,7 @@ pub(super) fn not_acknowledging(activity: &ClientActivity) -> Option<Finding> {
         activity.unacknowledged_ms / 1000,
         open.in_flight
     );
+
     Some(Finding { cause: "not_acknowledging".to_owned(), message, at: None })
 }
 

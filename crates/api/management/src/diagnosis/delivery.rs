@@ -17,6 +17,7 @@ pub(crate) async fn explain(
         Err(ControlError::NoSession | ControlError::NotConnected) => return Ok("no_session"),
         states => states?,
     };
+
     let mut subscriptions: Vec<_> = states.iter().map(|state| state.subscription.clone()).collect();
     let is_active =
         |one: &Subscription| states.iter().any(|state| state.subscription == *one && state.suspension.is_none());
@@ -24,6 +25,7 @@ pub(crate) async fn explain(
     let topics = |one: &Subscription| {
         filter_matches(split_shared(&one.filter).map_or(&one.filter, |(_, rest)| rest), &record.message.topic)
     };
+
     let passes = |one: &Subscription| {
         one.condition.as_deref().is_none_or(|text| Condition::parse(text).is_ok_and(|it| it.is_true(&fields)))
     };
@@ -33,16 +35,19 @@ pub(crate) async fn explain(
         ("condition_not_met", &passes),
         ("no_local", &|one| !one.no_local || *client_id != record.client_id),
     ];
+
     for (reason, check) in checks {
         subscriptions.retain(check);
         if subscriptions.is_empty() {
             return Ok(reason);
         }
     }
+
     let session = match clients.persistent_session(client_id).await {
         Err(ControlError::NoSession) => None,
         session => Some(session?),
     };
+
     let is_stored = queue_qos_0 || subscriptions.iter().any(|one| one.qos.min(record.message.qos) > QoS::AtMostOnce);
     Ok(match session {
         _ if subscriptions.iter().all(|one| split_shared(&one.filter).is_some()) => "shared_subscription",

@@ -30,9 +30,11 @@ pub(crate) fn diagnose<'a>(
 ) -> Vec<Finding> {
     let refusals = refusals.filter(|record| !is_superseded(record, subscriptions));
     let mut found = findings(refusals, activity, session, now_ms);
+
     if let Some(client) = client {
         add_disconnect(&mut found, client.facts.ended, client.facts.since.0);
     }
+
     add_unsupported_filter(&mut found, subscriptions);
     add_suspensions(&mut found, subscriptions);
     found.extend(lost_messages(&activity.losses));
@@ -51,6 +53,7 @@ fn findings<'a>(
         .filter(|record| !connections().any(|connection| is_resolved_by(record, connection)))
         .map(|RefusalRecord { refusal, detail }| (&detail.code, &refusal.why, refusal.at_ms))
         .map(event);
+
     let undelivered = connections()
         .take(INSPECTED_CONNECTIONS_MAX)
         .enumerate()
@@ -59,9 +62,11 @@ fn findings<'a>(
             connection.undelivered.iter().filter(move |one| age == 0 || one.cause != "not_subscribed")
         })
         .map(|messages| event((&messages.cause, &messages.why, messages.at_ms)));
+
     let mut events: Vec<Finding> = denied.chain(undelivered).chain(takeovers(connections(), now_ms)).collect();
     events.extend(flapping(activity, now_ms));
     events.sort_by_key(|finding| Reverse(finding.at));
+
     let mut causes = BTreeSet::new();
     events.retain(|finding| causes.insert(finding.cause.clone()));
     not_acknowledging(activity).into_iter().chain(full_queue(activity, session)).chain(events).collect()
@@ -80,6 +85,7 @@ fn add_disconnect(findings: &mut Vec<Finding>, reason: Option<DisconnectReason>,
         DisconnectReason::ServerShutdown => "its node was drained or shut down",
         _ => return,
     };
+
     let message = format!("The client went offline because {cause}, and it has not reconnected.");
     let place = findings.partition_point(|finding| finding.at.is_none_or(|at| at > at_ms));
     findings.insert(place, Finding { cause: reason.name().to_owned(), message, at: Some(at_ms) });
@@ -129,6 +135,7 @@ fn takeovers<'a>(connections: impl Iterator<Item = &'a ConnectionRecord>, now_ms
         .filter(|end| end.reason == DisconnectReason::Takeovered.name() && end.at_ms >= since_ms)
         .map(|end| end.at_ms)
         .collect();
+
     (times.len() >= TAKEOVERS_MIN).then(|| Finding {
         cause: "duplicate_client_id".to_owned(),
         message: format!(
@@ -149,10 +156,12 @@ fn full_queue(activity: &ClientActivity, session: Option<&PersistentSession>) ->
              limits.client_queue_messages or limits.client_queue_bytes. Dropped messages: {dropped}."
         )
     });
+
     let (cause, message) = match stored {
         Some(stored @ (QUEUE_FULL, _)) => stored,
         stored => in_memory.map(|message| (QUEUE_FULL, message)).or(stored)?,
     };
+
     Some(Finding { cause: cause.to_owned(), message, at: None })
 }
 
@@ -163,8 +172,10 @@ fn full_session_queue(session: &PersistentSession, activity: &ClientActivity) ->
         ("limits.client_queue_messages", u64::from(queued_messages), u64::from(activity.queue_messages_max)),
         ("limits.client_queue_bytes", queued_bytes, activity.queue_bytes_max),
     ];
+
     // A limit of 0 is off or unknown.
     let limits = || limits.iter().filter(|(.., max)| *max > 0);
+
     // A queue that drops messages may stay below its byte limit, because the next message does not fit.
     let is_full = |(_, used, max): &(&str, u64, u64)| used >= max || (dropped_messages > 0 && *used > max / 2);
     let (cause, state) = match limits().any(is_full) {
@@ -172,6 +183,7 @@ fn full_session_queue(session: &PersistentSession, activity: &ClientActivity) ->
         false if dropped_messages > 0 => ("earlier_drops", "was full earlier, and has free space now"),
         false => return None,
     };
+
     let limits: Vec<String> = limits().map(|(name, _, max)| format!(" {name} is {max}.")).collect();
     Some((
         cause,
@@ -201,6 +213,7 @@ mod tests {
             cause: "refused".into(),
             why: format!("{code} at {at_ms}"),
         };
+
         RefusalRecord { refusal, detail: RefusalDetail { action, code: code.into(), ..RefusalDetail::default() } }
     }
 
@@ -238,6 +251,7 @@ mod tests {
             refusal(RefusedAction::Packet, "packet_too_large", 20),
             refusal(RefusedAction::Publish, "publish_denied", 10),
         ];
+
         let undelivered = |cause: &str, at_ms| ConnectionRecord {
             undelivered: vec![UndeliveredMessages {
                 cause: cause.into(),
@@ -248,6 +262,7 @@ mod tests {
             }],
             ..closed("normal", at_ms)
         };
+
         let mut connections = vec![undelivered("no_subscriber", 25)];
         connections.resize(INSPECTED_CONNECTIONS_MAX, undelivered("no_subscriber", 5));
         connections.push(undelivered("over_quota", 2));
@@ -265,6 +280,7 @@ mod tests {
             refusal(RefusedAction::Will, "will_denied", 30),
             refusal(RefusedAction::Packet, "packet_too_large", 20),
         ];
+
         let open = activity(vec![ConnectionRecord { connected_at_ms: 50, ..ConnectionRecord::default() }]);
         assert_eq!(messages(&refusals, &open, None), ["blocked at 60", "packet_too_large at 20"]);
         assert_eq!(messages(&refusals, &activity(vec![closed("normal", 51)]), None).len(), 2);
@@ -325,9 +341,11 @@ mod tests {
             },
             suspension: None,
         });
+
         let mut found = Vec::new();
         add_unsupported_filter(&mut found, &states[..1]);
         assert!(found.is_empty());
+
         add_unsupported_filter(&mut found, &states);
         assert_eq!(found[0].cause, "unsupported_filter");
         assert!(found[0].message.contains("$queue/jobs") && found[0].message.contains("$share/GROUP/FILTER"));

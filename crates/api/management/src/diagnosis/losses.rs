@@ -12,6 +12,7 @@ pub(super) fn lost_messages(losses: &[ClientLoss]) -> Vec<Finding> {
         *count = count.saturating_add(loss.count);
         *at_ms = loss.at_ms.max(*at_ms);
     }
+
     let finding = |(name, (count, at_ms))| {
         let message = match LossReason::ALL.into_iter().find(|reason| reason.name() == name) {
             Some(reason) => format!("{}.", reason.describe(count)),
@@ -19,6 +20,7 @@ pub(super) fn lost_messages(losses: &[ClientLoss]) -> Vec<Finding> {
         };
         Finding { cause: "messages_lost".to_owned(), message, at: Some(at_ms) }
     };
+
     let mut findings: Vec<_> = sums.into_iter().map(finding).collect();
     findings.sort_by_key(|finding| Reverse(finding.at));
     findings

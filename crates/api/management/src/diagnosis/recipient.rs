@@ -25,6 +25,7 @@ pub(crate) fn recipient((client_id, mut steps): (ClientId, Vec<(String, TraceSte
         let (_, event, reason) = describe(step.event);
         api::TraceStep { at: step.at_ms, node, event: event.to_owned(), reason: reason.map(str::to_owned) }
     };
+
     api::Recipient {
         client_id: client_id.to_string(),
         result: result.to_owned(),

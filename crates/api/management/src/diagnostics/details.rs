@@ -65,6 +65,7 @@ pub(crate) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>
             part("connections", deps.diagnostics.client_activity(&id).never_error()),
         )
     };
+
     let (presence, session, subscriptions, will, queue, refusals, activity) = call.in_runtime(parts).await;
 
     let mut unavailable = Vec::new();
@@ -81,6 +82,7 @@ pub(crate) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>
     let known = presence.as_ref().and_then(|presence| presence.client.as_ref());
     let records = refusals.refusals.iter().map(|(_, record)| record);
     let findings = diagnose(known, records, &activity, session.as_ref(), &subscriptions, wall_clock().unix_ms());
+
     let open = activity.connections.iter().find(|(_, record)| record.end.is_none());
     let connection = open.map(|(node, record)| open_connection(names.node_name(*node), record, activity.traffic));
     let connections = activity.connections.into_iter();
@@ -97,12 +99,14 @@ pub(crate) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>
         findings,
         unavailable,
     };
+
     if call.caller.is_scoped() {
         details.unavailable.extend(details.will.take().map(|_| "will".to_owned()));
         if let Some(queue) = &mut details.queue {
             queue.messages.clear();
         }
     }
+
     Ok(json(StatusCode::OK, &details))
 }
 

@@ -58,19 +58,24 @@ impl<T: Send + 'static, L: Serialize + 'static> LiveStream<T, L> {
         if *shutting_down.borrow() {
             return Err(StatusError::NotReady.into());
         }
+
         let permit = call.worker.live_stream_permits.try_acquire().ok_or(Problem::TOO_MANY_LIVE_STREAMS)?;
         let mut response = into_buffered(uncached_response(StatusCode::OK, JSON_LINES, Bytes::new()));
         if *request.method() == Method::HEAD {
             return Ok(response);
         }
+
         let reader = call.stream_reader(request);
+
         // A new audit action would need a new stored format, so both kinds are recorded as subscriptions.
         call.record_audit(AuditAction::Subscribe, self.audit.0, &self.audit.1).await.map_err(|problem| {
             problem.with_detail("the stream was not started, because the audit log cannot record it without a quorum")
         })?;
+
         let events = call.in_runtime(start).await.map_err(|error| start_problem(request, error))?;
         let (sender, receiver) = mpsc::channel(BUFFERED_LINES_MAX);
         let pump = Pump { stream: self, names: NodeNames::new(call), reader, shutting_down, _permit: permit, sender };
+
         // The task exits when the stream ends or the response is dropped.
         let _task = call.deps.runtime.spawn(pump.run(events));
         prepare_for_streaming(&mut response, request);
@@ -113,9 +118,11 @@ impl<T, L: Serialize> Pump<T, L> {
         let mut heartbeat = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.send(notice("started", &self.stream.started)).await?;
+
         for node in self.names.down_nodes() {
             self.send(self.unanswered_notice(*node)).await?;
         }
+
         loop {
             let event = tokio::select! {
                 biased;
@@ -125,6 +132,7 @@ impl<T, L: Serialize> Pump<T, L> {
                 _ = heartbeat.tick() => None,
                 event = events.next() => Some(event.unwrap_or_else(|| LiveEvent::Ended(SOURCE_CLOSED.to_owned()))),
             };
+
             let line = match event {
                 None => Bytes::from_static(b"\n"),
                 Some(LiveEvent::Item(item)) => json_line(&(self.stream.to_line)(item, &self.names)),
@@ -134,11 +142,13 @@ impl<T, L: Serialize> Pump<T, L> {
                 Some(LiveEvent::Unanswered(node)) => self.unanswered_notice(node),
                 Some(LiveEvent::Ended(why)) => return Some(why),
             };
+
             match self.reader.check_access().await {
                 Ok(()) => {}
                 Err(AccessLost::Denied(_)) => return Some(ACCESS_LOST.to_owned()),
                 Err(AccessLost::Unverified(_)) => return Some(ACCESS_UNVERIFIED.to_owned()),
             }
+
             self.send(line).await?;
         }
     }

@@ -57,25 +57,30 @@ pub(crate) async fn stream(call: &Call<'_>, request: &mut Request) -> Result<Res
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let seconds = parameters.number("seconds", 1..=SECONDS_MAX, "seconds must be an integer from 1 to 3600")?;
     let seconds = seconds.unwrap_or(SECONDS_DEFAULT);
+
     // The configured length limit does not apply: a trace should show the CONNECT that exceeds it.
     let client_id = query_client_id(call.query.as_deref(), CLIENT_ID_BYTES_MAX)?.map(|id| id.as_str().to_owned());
     let topic = parameters.get("topic");
     if topic.is_some_and(|topic| check_topic_filter(topic).is_err() || split_shared(topic).is_some()) {
         return Err(BadParameter::Invalid(TOPIC_ERROR).into());
     }
+
     check_topic_limits(topic.unwrap_or_default(), call.worker.write_limits.publish).map_err(BadParameter::Invalid)?;
+
     let subject = match (&client_id, topic) {
         (Some(client_id), Some(topic)) => format!("client {client_id} and topic {topic}"),
         (Some(client_id), None) => format!("client {client_id}"),
         (None, Some(topic)) => format!("topic {topic}"),
         (None, None) => return Err(BadParameter::Invalid("a trace needs client_id, topic or both").into()),
     };
+
     let stream = LiveStream {
         started: format!("Tracing {subject} for {seconds} s."),
         audit: ("(packet trace)", subject),
         duration: Some(Duration::from_secs(seconds)),
         to_line: packet_line,
     };
+
     let filter = PacketFilter { client_id, topic: topic.map(str::to_owned) };
     stream.open(call, request, Arc::clone(&call.deps.diagnostics).trace_packets(filter)).await
 }

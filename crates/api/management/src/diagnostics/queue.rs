@@ -30,6 +30,7 @@ fn truncated(message: &Message) -> QueuedMessage {
         retain: message.retain,
         properties: message.properties.clone(),
     };
+
     QueuedMessage { message: message_response(shown), bytes: message.payload.len() }
 }
 

@@ -39,6 +39,7 @@ pub(crate) async fn stream(call: &Call<'_>, request: &mut Request) -> Result<Res
     let filter = parameters.get("filter").filter(|filter| check_topic_filter(filter).is_ok());
     let filter = filter.ok_or(BadParameter::Invalid(FILTER_ERROR))?;
     check_topic_limits(filter, call.worker.write_limits.publish).map_err(BadParameter::Invalid)?;
+
     let qos = parameters.number("qos", 0..=2, "qos must be 0, 1 or 2")?;
     let qos = qos.and_then(|level| qos_from_number(u8::try_from(level).ok()?)).unwrap_or(QoS::AtLeastOnce);
     let stream = LiveStream {
@@ -50,5 +51,6 @@ pub(crate) async fn stream(call: &Call<'_>, request: &mut Request) -> Result<Res
         duration: None,
         to_line: |message, _| MessageLine { at: wall_clock().unix_ms(), message: message_response(message) },
     };
+
     stream.open(call, request, Arc::clone(&call.deps.diagnostics).subscribe(filter.to_owned(), qos)).await
 }

@@ -15,12 +15,14 @@ const EXPIRES_AT: &str = "expires_at";
 /// Replaces `expires_in_s` with `expires_at`, and rejects an end in the past.
 pub(crate) fn resolve(call: &Call<'_>, body: &mut Value) -> Result<(), Problem> {
     let Some(fields) = body.as_object_mut() else { return Ok(()) };
+
     // 0 is invalid in both fields, so it stands for any value of the wrong type.
     let [at, in_s] = [EXPIRES_AT, "expires_in_s"]
         .map(|name| fields.remove(name).filter(|value| !value.is_null()).map(|value| value.as_u64().unwrap_or(0)));
     if let Some(end) = resolve_expiry(call, at, in_s)? {
         fields.insert(EXPIRES_AT.to_owned(), Value::from(end.unix_ms()));
     }
+
     Ok(())
 }
 
@@ -52,10 +54,13 @@ pub(crate) async fn delete_expired(call: &Call<'_>) -> Result<(), Problem> {
             deletions.push((Condition::Tagged(vec![stored.tag]), ResourceChange::Delete(key)));
         }
     }
+
     if deletions.is_empty() {
         return Ok(());
     }
+
     let request = call.change_request(Condition::Always, ManagedChange::ChangeResources(ResourceBatch(deletions)));
+
     // A refusal means that a concurrent write has deleted or renewed them.
     call.review.commit_maintenance(request).await.map(drop).map_err(|_| Problem::NO_QUORUM)
 }

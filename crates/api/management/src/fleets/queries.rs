@@ -95,11 +95,13 @@ pub(crate) async fn alerts(call: &Call<'_>) -> Result<Response<Bytes>, Problem> 
 pub(crate) async fn of_client(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = path_client_id(call, text)?;
     call.visibility().require(&client_id, None).await?;
+
     let found = call.in_runtime(restricted::of_client(&*call.deps.fleets, call.restriction(), &client_id)).await?;
     let body = ClientFleets {
         alerts: found.alerts.iter().map(responses::alert).collect(),
         fleets: found.fleets,
         retired: found.is_retired,
     };
+
     Ok(json(StatusCode::OK, &body))
 }

@@ -33,9 +33,11 @@ const INTERRUPTED_ERROR: &str =
 pub(crate) async fn post(call: &Call<'_>, request: &mut Request, name: &str) -> Result<Response<Bytes>, Problem> {
     let given: GivenRetirement = json_body::import_body(request, BODY_ERROR).await?;
     let (devices, detail) = select(call, &given)?;
+
     // Keeps unknown fleets out of the audit log. A fleet also proves that all members can store the record.
     retry(call, || call.deps.fleets.summary(name)).await?;
     retry(call, || call.record_audit(AuditAction::RetireDevices, name, &detail)).await?;
+
     let outcome = match devices {
         Retirement::Listed(client_ids) => retire_listed(call, name, client_ids).await,
         Retirement::OfflineForMs(ms) => retire_offline(call, name, ms).await,
@@ -47,12 +49,14 @@ pub(crate) async fn post(call: &Call<'_>, request: &mut Request, name: &str) -> 
 async fn retire_listed(call: &Call<'_>, name: &str, mut ids: Vec<ClientId>) -> Result<RetiredDevices, Problem> {
     ids.sort_unstable();
     ids.dedup();
+
     let fleets = &call.deps.fleets;
     let mut result = RetiredDevices::default();
     let retired = retry(call, || fleets.retire(name, Retirement::Listed(ids.clone()))).await?;
     if retired == ids.len() as u64 {
         return Ok(RetiredDevices { retired, ..result });
     }
+
     for chunk in ids.chunks(LOOKUPS_IN_FLIGHT_MAX) {
         let states = retry(call, || try_join_all(chunk.iter().map(|id| fleets.of_client(id)))).await?;
         for (id, state) in chunk.iter().zip(states) {
@@ -65,6 +69,7 @@ async fn retire_listed(call: &Call<'_>, name: &str, mut ids: Vec<ClientId>) -> R
             }
         }
     }
+
     Ok(result)
 }
 
@@ -78,6 +83,7 @@ async fn retire_offline(call: &Call<'_>, name: &str, ms: u64) -> Result<RetiredD
         Ok(retired) => retired,
         Err(_) => retry(call, attempt).await?.max(selected),
     };
+
     Ok(RetiredDevices { retired, ..RetiredDevices::default() })
 }
 

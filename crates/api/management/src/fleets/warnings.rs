@@ -25,6 +25,7 @@ pub(crate) async fn of_mute(call: &Call<'_>, mute: &Map<String, Value>) -> Optio
         let Some(is_member) = has_member(call, fleet, client_id).await else { return Some(not_checked("mute")) };
         return (!is_member).then(|| of_missing_member(client_id));
     }
+
     let selector = Selector { client_ids: vec![Pattern::parse(pattern?).ok()?], ..Selector::default() };
     let Some(rest) = unmatched(call, fleet, Some(selector)).await else { return Some(not_checked("mute")) };
     of_patterns("client_id_pattern", &rest.client_ids)

@@ -82,13 +82,16 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
         line_number: 0,
         generated: 0,
     };
+
     let Err(Stopped(problem, cause)) = import.run(&mut payload).await else {
         import.totals.warnings.extend(effects::reservation_warning(call, import.generated));
         return Ok(json(StatusCode::OK, &import.totals));
     };
+
     let _rest = timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = payload.next().await {} }).await;
     let api::Imported { created, updated, unchanged, .. } = import.totals;
     let cause = &cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)];
+
     // A batch that timed out may have been applied.
     let bound = if problem.status.is_server_error() { "at least " } else { "" };
     Ok(problem.response_with_detail(&format!(
@@ -101,6 +104,7 @@ impl Import<'_> {
     async fn run(&mut self, payload: &mut Payload) -> Result<(), Stopped> {
         let _permit = self.call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
         self.call.record_audit(AuditAction::ImportDeviceIdentities, "", "").await?;
+
         let mut line = Vec::new();
         while let Some(chunk) = timeout(CHUNK_TIMEOUT, payload.next()).await.map_err(|_| Problem::BODY_TOO_SLOW)? {
             for piece in chunk.map_err(|_| Problem::BAD_BODY)?.split_inclusive(|byte| *byte == b'\n') {
@@ -111,6 +115,7 @@ impl Import<'_> {
                 }
             }
         }
+
         self.add_line(&line).await?;
         self.commit().await
     }
@@ -124,10 +129,12 @@ impl Import<'_> {
                 return Err(Stopped(INVALID, format!("line {}: {problem}", self.line_number)));
             }
         }
+
         self.batch_bytes += line.len();
         if self.batch.len() >= BATCH_LINES_MAX || self.batch_bytes >= BATCH_BYTES_MAX {
             self.commit().await?;
         }
+
         Ok(())
     }
 
@@ -138,6 +145,7 @@ impl Import<'_> {
 
         let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
+
         let previewed = self.preview(&batch).await?;
         let first_rejected =
             |all: &[IdentityOutcome]| all.iter().position(|one| *one == IdentityOutcome::TooManyProperties);
@@ -145,13 +153,16 @@ impl Import<'_> {
         let outcomes = self.propose(&batch, previewed).await?;
         let count = |wanted| outcomes.iter().filter(|outcome| **outcome == wanted).count() as u64;
         self.totals.created += count(IdentityOutcome::Created);
+
         self.totals.updated += count(IdentityOutcome::Updated);
         self.totals.unchanged += count(IdentityOutcome::Unchanged);
         self.generated += effects::count_generated(&batch, &outcomes);
         effects::disconnect_disabled(self.call, &batch, &outcomes).await?;
+
         if let Some((client_id, _)) = first_rejected(&outcomes).map_or(rest.first(), |at| batch.get(at)) {
             return Err(Stopped(INVALID, merge_error(client_id)));
         }
+
         if count(IdentityOutcome::Full) > 0 { Err(FULL.into()) } else { Ok(()) }
     }
 
@@ -173,6 +184,7 @@ impl Import<'_> {
         } else if is_retry {
             outcomes.iter_mut().zip(previewed).for_each(|(outcome, before)| *outcome = outcome.after_retry(before));
         }
+
         Ok(outcomes)
     }
 }
@@ -195,10 +207,12 @@ fn parse_line(line: &[u8], client_id_bytes_max: usize) -> Result<Option<(ClientI
     if line.len() > LINE_BYTES_MAX {
         return Err(format!("longer than {LINE_BYTES_MAX} bytes"));
     }
+
     let line = strip_bom(line).trim_ascii();
     if line.is_empty() {
         return Ok(None);
     }
+
     let given: api::GivenIdentity = serde_json::from_slice(line).map_err(|_| match serde_json::from_slice(line) {
         Ok(value) => {
             decode_json::<api::GivenIdentity>(&value).err().map_or("a field is repeated".into(), |e| e.to_string())
@@ -239,12 +253,14 @@ async fn send_pages(store: Arc<dyn DeviceIdentities>, sender: mpsc::Sender<Resul
             let Ok(page) = store.page(partition, query).await else {
                 return drop(sender.send(Err(StreamTruncated)).await);
             };
+
             after = page.identities.last().filter(|_| page.has_more).map(|(last, _)| last.as_str().to_owned());
             let mut lines = Vec::new();
             for (client_id, identity) in page.identities {
                 lines.extend(serde_json::to_vec(&with_keys(&client_id, identity)).unwrap_or_default());
                 lines.push(b'\n');
             }
+
             // An empty chunk would end a chunked response.
             if !lines.is_empty() && sender.send(Ok(lines.into())).await.is_err() {
                 return;
@@ -266,6 +282,7 @@ mod tests {
             r#"{{"client_id":"a","primary_key":"{KEY}","enabled":true,"properties":[{{"name":"n","value":"v"}}]}}"#
         );
         assert!(matches!(parse_line(line.as_bytes(), 23), Ok(Some(_))));
+
         let target =
             Target { name: "fuzzed_import_lines", examples: &[line.into_bytes()], bytes_max: 300, cases: 20_000 };
         run(target, |input| match parse_line(input, 23) {

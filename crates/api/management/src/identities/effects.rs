@@ -34,6 +34,7 @@ pub(super) async fn disconnect_disabled(
         })
         .map(|(client_id, ..)| client_id.clone())
         .collect();
+
     for batch in disabled.chunks(STATUS_BATCH_MAX) {
         let statuses = call.in_runtime(call.deps.queries.statuses(batch.to_vec())).await?;
         let online = batch.iter().zip(statuses).filter(|(_, status)| status.online);
@@ -45,6 +46,7 @@ pub(super) async fn disconnect_disabled(
         });
         call.in_runtime(kicks.buffer_unordered(KICK_CONCURRENCY).try_collect::<()>()).await?;
     }
+
     Ok(())
 }
 

@@ -42,6 +42,7 @@ pub(super) fn summary(given: &api::GivenIdentity) -> String {
         replaces(api::KeyName::SecondaryKey, &given.secondary_key).then_some("secondary_key"),
         given.properties.as_ref().map(|_| "properties"),
     ];
+
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
@@ -67,9 +68,11 @@ pub(super) fn into_change(
             }
         }
     };
+
     let properties: Option<Box<[_]>> =
         given.properties.map(|all| all.into_iter().map(|one| (one.name, one.value)).collect());
     validate_properties(properties.as_deref().unwrap_or_default()).map_err(|error| format!("properties: {error}"))?;
+
     let change = if given.merge_properties == Some(true) { IdentityChange::Merge } else { IdentityChange::Put };
     Ok(change(IdentityUpdate {
         only_if,

@@ -59,6 +59,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let limit = parameters.number("limit", 1..=PAGE_SIZES.1, "limit must be an integer from 1 to 1000")?;
     let limit = limit.unwrap_or(PAGE_SIZES.0) as u32;
+
     // Client ids are spread evenly, so twice the average share almost always fills the page.
     let share = (2 * limit / u32::from(call.deps.identities.partitions().max(1)) + 16).min(limit);
     let [prefix, after] = ["prefix", "after"].map(|name| parameters.get(name).unwrap_or_default().to_owned());
@@ -77,6 +78,7 @@ fn merge(pages: Vec<IdentityPage>, limit: usize) -> (Vec<(ClientId, Identity)>, 
     let mut merged: Vec<_> = pages.into_iter().flat_map(|page| page.identities).collect();
     merged.retain(|(client_id, _)| end.as_ref().is_none_or(|end| client_id <= end));
     merged.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+
     let has_more = end.is_some() || merged.len() > limit;
     merged.truncate(limit);
     (merged, has_more)
@@ -128,10 +130,12 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
         // An identity has no ETag, so none matches.
         Condition::Tagged(_) => return Err(Problem::PRECONDITION_FAILED),
     };
+
     let given: api::GivenIdentity = body(request, BODY_ERROR).await?;
     if given.client_id.as_ref().is_some_and(|other| other != text) {
         return Err(INVALID.with_detail("the client_id in the body does not match the one in the path"));
     }
+
     let summary = summary(&given);
     let checked = new_client_id(text, call.worker.client_id_bytes_max)
         .and_then(|id| Ok((id, into_change(given, only_if, KeyUpdate::Set)?)));
@@ -139,6 +143,7 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
         Ok(valid) => valid,
         Err(problem) => return Ok(INVALID.response_with_detail(&problem)),
     };
+
     let before = call.in_runtime(call.deps.identities.usage(&client_id)).await?;
     let has_other_login = before.holder.is_some() && !before.identity.is_some_and(|identity| identity.has_keys());
     let status = match change(call, &client_id, update, AuditAction::PutDeviceIdentity, &summary).await? {
@@ -148,6 +153,7 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
         IdentityOutcome::TooManyProperties => return Ok(INVALID.response_with_detail(&merge_error(&client_id))),
         IdentityOutcome::Updated | IdentityOutcome::Unchanged | IdentityOutcome::Deleted => StatusCode::OK,
     };
+
     let identity = find(call, &client_id).await?;
     let warnings =
         Vec::from_iter(effects::reservation_warning(call, usize::from(has_other_login && identity.has_keys())));

@@ -30,6 +30,7 @@ pub(crate) async fn list(call: &Call<'_>, name: &str) -> Result<Response<Bytes>,
         pending,
         record: record.map(record_response),
     };
+
     Ok(json(StatusCode::OK, &api::BlockingRecords { blocking_records: records.into_iter().map(shown).collect() }))
 }
 

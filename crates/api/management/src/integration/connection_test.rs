@@ -53,6 +53,7 @@ async fn test<K: ResourceKind>(
     let kind = DynResourceKind::find(K::PATH).ok_or(Problem::NO_SUCH_PATH)?;
     let operations = ResourceOperations::new(call, kind);
     let body = read_json(request, kind).await?;
+
     // This applies the rules of a write, so a test can send a stored secret only where a write could.
     let (content, warning) =
         operations.preview_put(name, body).map_err(|error| DetailedProblem::of(error, kind, name))?;
@@ -63,6 +64,7 @@ async fn test<K: ResourceKind>(
         ConnectorSettings::Source(source) => source.endpoint(),
     };
     call.record_audit(AuditAction::TestConnection, &format!("{}/{name}", K::PATH), &endpoint).await?;
+
     let result = integration::run(call, call.deps.integration.test_connection(name, settings)).await?;
     let hint = warning.map(|warning| format!("; {}", warning.message)).unwrap_or_default();
     let error = result.as_ref().err().map(|error| format!("{error}{hint}"));

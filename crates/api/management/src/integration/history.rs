@@ -34,6 +34,7 @@ fn query(
     if from_ms > to_ms {
         return Err(Problem::invalid("invalid_time_range", "from is later than to"));
     }
+
     let cursor = parameters.get("cursor").map(str::to_owned);
     Ok(HistoryQuery { from_ms, to_ms, filter: Arc::new(filter), cursor, limit: limit(parameters)? })
 }
@@ -60,6 +61,7 @@ pub(crate) async fn messages(call: &Call<'_>, request: &Request) -> Result<Respo
     if topic.as_deref().is_some_and(|filter| check_topic_filter(filter).is_err()) {
         return Err(Problem::bad_topic("topic must be a valid topic filter; encode # as %23 and + as %2B"));
     }
+
     let invalid = |error| {
         with_cause(request, Problem::invalid("invalid_condition", "correct the parameter where"), &format!("{error}"))
     };
@@ -69,6 +71,7 @@ pub(crate) async fn messages(call: &Call<'_>, request: &Request) -> Result<Respo
             && client_id.as_deref().is_none_or(|id| id == record.client_id.as_str())
             && condition.as_ref().is_none_or(|condition| condition.is_true(&RecordFields::new(record)))
     };
+
     let page = run(call, call.deps.integration.messages(query(&parameters, filter)?)).await?;
     Ok(json(
         StatusCode::OK,
@@ -122,6 +125,7 @@ pub(crate) async fn connections(call: &Call<'_>, client_id: &str) -> Result<Resp
     let history = run(call, call.deps.integration.connections(&client_id, query(&parameters, |_| true)?)).await?;
     let events =
         history.events.items.iter().filter_map(|record| serde_json::from_slice(&record.message.payload).ok()).collect();
+
     let (covered_ms, online_ms) = history.covered_and_online_ms.unzip();
     let online_share = history.covered_and_online_ms.map(|(covered, online)| online as f64 / covered as f64);
     Ok(json(

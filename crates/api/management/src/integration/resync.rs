@@ -34,13 +34,17 @@ pub(crate) async fn start(call: &Call<'_>, request: &mut Request, name: &str) ->
     if resync.client_ids.len() > CLIENT_IDS_MAX {
         return Err(Problem::bad_json(BODY_ERROR));
     }
+
     let client_ids = resync.client_ids.iter().map(|id| parse_client_id(id, call.worker.client_id_bytes_max));
     let client_ids = client_ids.collect::<Result<Vec<_>, _>>()?;
+
     // Keeps a request for an unknown sink out of the audit log.
     run(call, call.deps.integration.sink_status(name)).await?;
+
     let detail = if client_ids.is_empty() { "clients=all".to_owned() } else { format!("clients={}", client_ids.len()) };
     call.record_audit(AuditAction::ResyncSink, name, &detail).await?;
     run(call, call.deps.integration.resync(name, client_ids)).await?;
+
     let findings = call.read_state(|state| check::of_resync(state.resources(), name))?;
     call.review.set_report(Report { findings, ..Report::default() });
     Ok(condition::no_content())

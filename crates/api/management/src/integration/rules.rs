@@ -41,12 +41,15 @@ pub(crate) async fn test(call: &Call<'_>, request: &mut Request) -> Result<Respo
     let dialect = dialect.map_err(|_| invalid("dialect: must be rollcall, emqx or aws".to_owned()))?;
     let has_client_id = message.client_id.is_some();
     let statement = RuleStatement::compile(&sql, dialect, "").map_err(|error| invalid(error.to_string()))?;
+
     let client_id =
         parse_client_id(message.client_id.as_deref().unwrap_or(DEFAULT_CLIENT_ID), call.worker.client_id_bytes_max)?;
     let sample_topic = message.topic.is_empty().then(|| sample_topic(&statement));
     message.topic = sample_topic.clone().unwrap_or(message.topic);
+
     let message = Arc::new(into_message(message)?);
     validate_topic(&message.topic, call.worker.write_limits.publish)?;
+
     let address = call.caller.address().to_string().into();
     let record = Record { id: new_message_id(), client_id, username: username.into(), address, message };
     let SampleResult { rejected_by, records, event: sample_payload, warnings } =
@@ -54,6 +57,7 @@ pub(crate) async fn test(call: &Call<'_>, request: &mut Request) -> Result<Respo
             .map_err(|error| with_cause(request, SAMPLE_FAILED, &error.to_string()))?;
     let output = records.first().filter(|first| first.is_object()).cloned();
     let outputs = if records.len() == 1 && output.is_some() { Vec::new() } else { records };
+
     let rejected_by = rejected_by.map(str::to_owned);
     let warnings = warnings.into_iter().map(warning_response).collect();
     let matched = rejected_by.is_none();
@@ -77,5 +81,6 @@ pub(crate) async fn counters(call: &Call<'_>) -> Result<Response<Bytes>, Problem
         failed,
         last_error: last_error.map(|(_, cause)| call.caller.redact_error(cause)),
     };
+
     Ok(json(StatusCode::OK, &api::RuleCounterList { rules: rules.into_iter().map(shown).collect(), unanswered }))
 }

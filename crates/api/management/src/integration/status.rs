@@ -51,6 +51,7 @@ pub(crate) async fn sink(call: &Call<'_>, name: &str) -> Result<Response<Bytes>,
         repaired_rows: status.repaired_rows,
         problems: status.problems.into_iter().map(|(_, text)| call.caller.redact_error(text)).collect(),
     };
+
     Ok(json(StatusCode::OK, &response))
 }
 
@@ -77,6 +78,7 @@ pub(crate) async fn source(call: &Call<'_>, name: &str) -> Result<Response<Bytes
         spool_bytes: status.spool_bytes,
         spool_bytes_max: status.spool_bytes_max,
     };
+
     Ok(json(StatusCode::OK, &response))
 }
 
@@ -97,6 +99,7 @@ pub(crate) async fn dead_letters(call: &Call<'_>, name: &str) -> Result<Response
         reason,
         record: decode_record(&record).map(record_response),
     };
+
     Ok(json(
         StatusCode::OK,
         &api::DeadLetters { dead_letters: page.items.into_iter().map(shown).collect(), next: page.next },
@@ -145,20 +148,24 @@ pub(super) async fn clear(
         }
         _ => (&[], "this call has no parameters; it applies to all dead letters"),
     };
+
     let parameters = Parameters::parse_known(call.query.as_deref(), known, unknown)?;
     let integration = &call.deps.integration;
     let (dead, object) = match owner {
         Owner::Sink => (run(call, integration.sink_status(name)).await?.dead, name.to_owned()),
         Owner::Source => (run(call, integration.source_status(name)).await?.dead, format!("sources/{name}")),
     };
+
     if dead == 0 {
         return Ok(json(StatusCode::OK, &api::ClearedDeadLetters::default()));
     }
+
     let audited = match action {
         DeadLetterAction::Retry => AuditAction::RetryDeadLetters,
         DeadLetterAction::Delete => AuditAction::DeleteDeadLetters,
     };
     call.record_audit(audited, &object, &format!("{dead} dead letters")).await?;
+
     let ClearedDeadLetters { count, remaining, next, warnings } = match owner {
         Owner::Sink => run(call, integration.clear_dead_letters(name, action, parameters.get("cursor"))).await?,
         Owner::Source => run(call, integration.clear_source_dead_letters(name, action)).await?,

@@ -30,10 +30,12 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
         parameters.get("client_id").map(|id| parse_client_id(id, call.worker.client_id_bytes_max)).transpose()?;
     let record = history::find(call, id).await?;
     let traces = run(call, async { Ok(call.deps.traces.trace(record.id, only.as_ref()).await) }).await?;
+
     let membership = &call.deps.membership;
     let mut silent: BTreeMap<_, _> =
         membership.members().into_iter().map(|member| (member.id, member.name.0)).collect();
     silent.retain(|_, name| *name != membership.local_node_name().0);
+
     let mut by_client = BTreeMap::<_, Vec<_>>::new();
     let mut incomplete = Vec::new();
     for (node, trace) in traces {
@@ -46,6 +48,7 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
             .into_iter()
             .for_each(|step| by_client.entry(step.client_id.clone()).or_default().push((name.clone(), step)));
     }
+
     let mut recipients: Vec<_> = by_client.into_iter().map(recipient).collect();
     if let Some(client_id) = only.filter(|_| recipients.is_empty()) {
         let future = pin!(explain(&*call.deps.clients, &record, &client_id, call.worker.queue_qos_0));
@@ -57,6 +60,7 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
             steps: Vec::new(),
         });
     }
+
     Ok(json(
         StatusCode::OK,
         &api::Trace {

@@ -25,6 +25,7 @@ pub(super) async fn check(
         report.findings.retain(|finding| given.discard_records || finding.code != RECORDS_DISCARDED);
         call.review.set_report(report);
     }
+
     Ok(())
 }
 
@@ -41,12 +42,15 @@ fn change_set(state: &ClusterState, plan: &Plan, given: &GivenManifest) -> Chang
             kind => set.include_resource(ResourceKey::new(kind, &entry.name)),
         }
     }
+
     if has_policies {
         set.replace_policies(state, plan.policies.as_ref().map(|(_, list)| &list[..]));
     }
+
     for (_, change) in plan.batches.iter().chain([&plan.sink_removal]).flat_map(|batch| &batch.0) {
         set.change_resource(change.clone());
     }
+
     let deleted = plan.report.changes.iter().filter(|change| change.action == ChangeAction::Delete);
     deleted.filter(|one| one.target.section == USERS).for_each(|user| set.set_user(state, &user.target.name, None));
     set

@@ -32,16 +32,20 @@ pub(super) fn snapshot(call: &Call<'_>) -> Result<Snapshot, Problem> {
 pub(super) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<(Plan, GivenManifest), DetailedProblem> {
     let given: GivenManifest = read_body(call, request).await?;
     catch_up(call).await?;
+
     let (mut plan, given) = compute(call, given).await?;
     if !plan.compared_secrets.is_empty() {
         let keys: Vec<String> = plan.compared_secrets.iter().map(|(key, _)| key.to_string()).collect();
         call.record_audit(AuditAction::CompareSecrets, &keys.join(", "), &format!("resources: {}", keys.len())).await?;
     }
+
     call.read_state(|state| sso_names::reject_planned(state, &mut plan.report))?;
     call.read_state(|state| alert_webhooks::reject_leftovers(state.resources(), &mut plan.report))?;
+
     if !given.discard_records {
         records::reject_stuck(call, &mut plan.report).await?;
     }
+
     Ok((plan, given))
 }
 
@@ -50,6 +54,7 @@ async fn compute(call: &Call<'_>, given: GivenManifest) -> Result<(Plan, GivenMa
     if let Some(start) = *next_plan {
         sleep_until(start).await;
     }
+
     let snapshot = snapshot(call)?;
     let caller = (call.caller.account().origin == AccountOrigin::StoredUser).then(|| call.caller.name().to_owned());
     let work = move || {
@@ -57,5 +62,6 @@ async fn compute(call: &Call<'_>, given: GivenManifest) -> Result<(Plan, GivenMa
         *next_plan = plan.compared_secrets.iter().any(|(_, differs)| *differs).then(|| Instant::now() + MISMATCH_DELAY);
         (plan, given)
     };
+
     offload(call, work).await
 }

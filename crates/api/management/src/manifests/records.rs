@@ -32,6 +32,7 @@ pub(super) async fn reject_stuck(call: &Call<'_>, report: &mut ManifestPlan) -> 
             report.errors.push(finding(&change.target.section, &change.target.name, "", message));
         }
     }
+
     Ok(())
 }
 
@@ -47,12 +48,14 @@ pub(super) async fn await_delivery(call: &Call<'_>, sinks: &[&ChangeTarget]) -> 
                 busy = Some((&sink.name, records));
             }
         }
+
         let Some((name, records)) = busy else { return Ok(()) };
         if Instant::now() >= deadline {
             let detail =
                 format!("sinks.{name} was not deleted, because it has undelivered records ({records}); {ADVICE}");
             return Err(DetailedProblem::new(RECORDS_PENDING, detail));
         }
+
         sleep(DRAIN_CHECK_INTERVAL).await;
     }
 }

@@ -75,9 +75,11 @@ pub(crate) async fn apply(call: &Call<'_>, request: &mut Request) -> Result<Resp
     for batch in batches {
         commit(call, Condition::Always, ManagedChange::ChangeResources(batch)).await?;
     }
+
     if let Some((only_if, policies)) = policies {
         commit(call, only_if, ManagedChange::ReplacePolicies(policies)).await?;
     }
+
     if !sink_removal.0.is_empty() {
         if !given.discard_records {
             let sinks = targets(&report, ChangeAction::Delete).filter(|target| target.section == SinkKind::PATH);
@@ -85,6 +87,7 @@ pub(crate) async fn apply(call: &Call<'_>, request: &mut Request) -> Result<Resp
         }
         commit(call, Condition::Always, ManagedChange::ChangeResources(sink_removal)).await?;
     }
+
     let deleted = targets(&report, ChangeAction::Delete);
     call.in_runtime(join_all(deleted.map(|one| integration.wait_until_removed(&one.section, &one.name)))).await;
     Ok(condition::no_content())
@@ -98,6 +101,7 @@ fn ensure_as_planned(report: &api::ManifestPlan, planned: &[ChangeTarget]) -> Re
     if let Some(ManifestFinding { section, name, message, .. }) = report.errors.first() {
         return Err(DetailedProblem::new(INVALID_MANIFEST, format!("{section} {name:?}: {message}")));
     }
+
     let planned: BTreeSet<&ChangeTarget> = planned.iter().collect();
     match report.changes.iter().map(|one| &one.target).find(|one| one.section != USERS && !planned.contains(one)) {
         Some(target) if target.section == POLICIES => Err(concurrent_change("the policy list")),

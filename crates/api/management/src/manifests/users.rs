@@ -42,15 +42,18 @@ pub(crate) async fn check_passwords(
     request: &mut Request,
 ) -> Result<Response<Bytes>, DetailedProblem> {
     let api::GivenPasswordChecks { users } = read_body(call, request).await?;
+
     // Comparisons bypass the limit on failed logins, and a guessed password would give more than the scope.
     if call.caller.is_scoped() && !users.is_empty() {
         return Err(Problem::from(RouteDenial::MissingScope(None)).with_detail(api::PASSWORD_CHECKS_DENIED).into());
     }
+
     let names: Vec<&str> = users.iter().map(|user| user.username.as_str()).collect();
     check_names(&names)?;
     users.iter().try_for_each(|user| check_password_length(&user.password))?;
     catch_up(call).await?;
     audit_comparison(call, &names).await?;
+
     let started = Instant::now();
     let mut result = api::PasswordChecks::default();
     for chunk in users.chunks(CHECKS_IN_FLIGHT_MAX) {
@@ -61,6 +64,7 @@ pub(crate) async fn check_passwords(
             break;
         }
     }
+
     Ok(json(StatusCode::OK, &result))
 }
 
@@ -104,18 +108,22 @@ pub(crate) async fn apply(call: &Call<'_>, request: &mut Request) -> Result<Resp
     call.read_state(|state| {
         users.iter().filter(|user| !user.delete).try_for_each(|user| reject_reserved(state, &user.username))
     })??;
+
     let stored: Vec<Option<User>> =
         call.read_state(|state| users.iter().map(|user| state.user(&user.username).cloned()).collect())?;
     let (pending, outdated): (Vec<Pair>, Vec<Pair>) = (users.into_iter().zip(stored))
         .partition(|(given, stored)| given.version == stored.as_ref().map(User::tag).map(version));
     ensure_already_applied(call, &outdated).await?;
+
     if pending.is_empty() {
         return Ok(condition::no_content());
     }
+
     let mut unknown_hash = String::new();
     if pending.iter().any(|(given, stored)| stored.is_none() && given.password.is_none()) {
         unknown_hash = hash_password(call, format!("{:032x}", rand::random::<u128>())).await?.hash;
     }
+
     let changes = try_join_all(pending.into_iter().map(|pair| prepare(call, pair, &unknown_hash))).await?;
     commit(call, Condition::Always, ManagedChange::ChangeUsers(UserBatch(changes))).await?;
     Ok(condition::no_content())
@@ -129,6 +137,7 @@ fn check_changes(users: &[api::GivenUserChange]) -> Result<(), Problem> {
     if users.iter().filter(|user| user.password.is_some()).count() > NEW_PASSWORDS_MAX {
         return Err(INVALID_BATCH);
     }
+
     for user in users {
         user.password.as_deref().map(check_password_length).transpose()?;
         match (user.role, user.delete) {
@@ -140,6 +149,7 @@ fn check_changes(users: &[api::GivenUserChange]) -> Result<(), Problem> {
             _ => return Err(INVALID_CHANGE),
         }
     }
+
     Ok(())
 }
 
@@ -147,15 +157,18 @@ fn check_changes(users: &[api::GivenUserChange]) -> Result<(), Problem> {
 async fn ensure_already_applied(call: &Call<'_>, outdated: &[Pair]) -> Result<(), DetailedProblem> {
     let compared = outdated.iter().filter(|(given, _)| given.password.is_some());
     audit_comparison(call, &compared.map(|(given, _)| given.username.as_str()).collect::<Vec<_>>()).await?;
+
     for (given, stored) in outdated {
         let mut is_applied = given.role.map(Role::from) == stored.as_ref().map(|user| user.role);
         if let Some(password) = &given.password {
             is_applied = is_applied && has_password(call, stored.as_ref(), password).await?;
         }
+
         if !is_applied {
             return Err(concurrent_change(&format!("{USERS}.{}", given.username)));
         }
     }
+
     Ok(())
 }
 
@@ -168,6 +181,7 @@ async fn prepare(
     let only_if = stored.as_ref().map_or(Condition::Absent, |user| Condition::Tagged(vec![user.tag()]));
     let api::GivenUserChange { username, role, password, .. } = given;
     let Some(role) = role else { return Ok((only_if, UserChange::Delete(username))) };
+
     let HashedPassword { hash, scram_keys } = match (password, stored) {
         (Some(password), _) => hash_password(call, password).await?,
         (None, Some(user)) => HashedPassword { hash: user.password_hash, scram_keys: None },

@@ -33,9 +33,11 @@ pub(crate) async fn read_timeout(request: &mut Request) -> Result<Option<Duratio
     if body::declared_length(request.head().headers()).is_none_or(|bytes| bytes > IGNORED_BODY_BYTES_MAX as u64) {
         return Ok(None);
     }
+
     let bytes = body::read(request, IGNORED_BODY_BYTES_MAX, Problem::MESSAGE_TOO_LARGE).await?;
     let given = serde_json::from_slice::<GivenCall>(body::strip_bom(&bytes)).ok();
     request.extensions_mut().insert(ReadBody(bytes));
+
     let timeout_ms = given.map(|given| given.timeout_ms.unwrap_or(CALL_TIMEOUT_MS_DEFAULT).min(CALL_TIMEOUT_MS_MAX));
     Ok(timeout_ms.map(Duration::from_millis))
 }
@@ -57,15 +59,18 @@ pub(crate) async fn post(call: &Call<'_>, request: &mut Request, id: &str) -> Re
         let (bytes, _permit) = read_message_body(call, request).await?;
         parse_body(request, &bytes, BODY_ERROR)?
     };
+
     let GivenCall { topic, payload, payload_base64, until, reply_topic, id_format, timeout_ms, wait, properties } =
         given;
     let Message { topic, payload, properties, .. } =
         into_message(GivenMessage { topic, payload, payload_base64, properties, ..GivenMessage::default() })?;
     let options = CallOptions { topic, payload, properties, until, reply_topic, id_format, timeout_ms, wait };
+
     let from = operator_publisher(call, None)?;
     let result: CallResult = call
         .worker
         .call_device(request, call.received_at, &from, CallAuthority::Route(call.access), client_id, options)
         .await?;
+
     Ok(json(StatusCode::OK, &result))
 }

@@ -39,6 +39,7 @@ async fn query_page(call: &Call<'_>, root: &str, with_members: bool) -> Result<I
         BadParameter::Unknown => BadParameter::Invalid(UNKNOWN_PARAMETER_ERROR),
         other => other,
     })?;
+
     let limit = parameters.number("limit", 1..=PAGE_SIZES.1, LIMIT_ERROR)?.unwrap_or(PAGE_SIZES.0);
     let query = InterestQuery {
         prefix: format!("{root}{}", parameters.get("prefix").unwrap_or_default()),
@@ -46,6 +47,7 @@ async fn query_page(call: &Call<'_>, root: &str, with_members: bool) -> Result<I
         limit: usize::try_from(limit).unwrap_or(usize::MAX),
         with_members,
     };
+
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let future = pin!(call.deps.interests.interests(query));
     Ok(InRuntime { runtime: &call.deps.runtime, future }.await?)
@@ -68,6 +70,7 @@ pub(crate) async fn topics(call: &Call<'_>) -> Result<Response<Bytes>, Problem> 
         nodes: names.unique_names(&interest.nodes),
         subscriptions: interest.nodes.iter().map(|at| u64::from(at.subscriptions)).sum(),
     };
+
     let topics = interests.into_iter().map(topic).collect();
     let unanswered = names.unresponsive_names(silent, silent_groups);
     Ok(json(StatusCode::OK, &Topics { topics, next, unanswered }))
@@ -95,6 +98,7 @@ fn shared_group(interest: Interest, names: &NodeNames) -> Option<SharedGroup> {
     let group = group.to_owned();
     let filter = filter.to_owned();
     let condition_id = condition_id.map(str::to_owned);
+
     let more_members = interest.more_members;
     let mut members = Vec::new();
     for at in interest.nodes {
@@ -106,6 +110,7 @@ fn shared_group(interest: Interest, names: &NodeNames) -> Option<SharedGroup> {
             lag: u64::try_from(member.lag).unwrap_or(u64::MAX),
         }));
     }
+
     let lag = members.iter().map(|member| member.lag).sum();
     Some(SharedGroup { group, filter, condition_id, members, more_members, lag })
 }
@@ -123,6 +128,7 @@ pub(crate) async fn routing(call: &Call<'_>) -> Result<Response<Bytes>, Problem>
         InRuntime { runtime: &call.deps.runtime, future }.await;
     let mut broadcast: Vec<_> = counts.broadcast.into_iter().map(broadcast_entry).collect();
     broadcast.sort_by_key(|entry| Reverse(entry.subscriptions));
+
     let routing = Routing {
         pattern_routes,
         folded: counts.folded,
@@ -132,6 +138,7 @@ pub(crate) async fn routing(call: &Call<'_>) -> Result<Response<Bytes>, Problem>
         inbox_broadcast: counts.inbox_broadcast,
         unanswered: NodeNames::new(call).unresponsive_names(unresponsive_nodes, Vec::new()),
     };
+
     Ok(json(StatusCode::OK, &routing))
 }
 

@@ -19,6 +19,7 @@ pub(crate) fn into_message(given: GivenMessage) -> Result<Message, Problem> {
         (None, Some(text)) => STANDARD.decode(text).map_err(|_| invalid("payload_base64 is not valid base64"))?,
         (None, None) => Vec::new(),
     };
+
     let qos = qos_from_number(given.qos).ok_or(invalid("qos must be 0, 1 or 2"))?;
     let properties = into_properties(given.properties)?;
     Ok(Message { topic: given.topic, payload, qos, retain: given.retain, properties })
@@ -40,23 +41,28 @@ fn into_properties(given: Properties) -> Result<MessageProperties, Problem> {
         Some(1) => true,
         Some(_) => return Err(invalid("payload_format_indicator must be 0 or 1")),
     };
+
     if given.content_type.as_deref().is_some_and(has_null) {
         return Err(invalid("content_type contains U+0000"));
     }
+
     if given.response_topic.as_deref().is_some_and(|topic| check_topic_name(topic).is_err()) {
         return Err(invalid("response_topic must be a valid topic name, without wildcards or U+0000"));
     }
+
     let data = given.correlation_data_base64.map(|text| STANDARD.decode(text)).transpose();
     let correlation_data = data.map_err(|_| invalid("correlation_data_base64 is not valid base64"))?;
     if given.user_properties.iter().any(|one| has_null(&one.name) || has_null(&one.value)) {
         return Err(invalid("a user property contains U+0000"));
     }
+
     let texts = [given.content_type.as_ref(), given.response_topic.as_ref()];
     let user = given.user_properties.iter().flat_map(|one| [&one.name, &one.value]);
     let longest = texts.into_iter().flatten().chain(user).map(String::len).max().unwrap_or_default();
     if longest > PROPERTY_BYTES_MAX || correlation_data.as_ref().is_some_and(|data| data.len() > PROPERTY_BYTES_MAX) {
         return Err(invalid("a property must be at most 65535 bytes long"));
     }
+
     Ok(MessageProperties {
         utf8_payload,
         expiry_s: given.message_expiry_interval,

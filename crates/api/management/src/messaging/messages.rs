@@ -35,16 +35,20 @@ pub(crate) async fn publish(call: &Call<'_>, request: &mut Request) -> Result<Re
     let given: GivenMessage =
         serde_json::from_slice(body::strip_bom(&bytes)).map_err(|_| Problem::bad_json(BODY_ERROR))?;
     let from = operator_publisher(call, given.client_id.as_deref())?;
+
     let dry_run = given.dry_run;
     let message = into_message(given)?;
     validate_topic(&message.topic, changes.publish)?;
+
     if message.payload.len() > most {
         return Err(Problem::PAYLOAD_TOO_LARGE);
     }
+
     validate_size(&message, changes.publish)?;
     if dry_run {
         return Ok(condition::no_content());
     }
+
     let future = pin!(call.deps.data_plane.clone().publish(from, message));
     let taken = InRuntime { runtime: &call.deps.runtime, future }.await?;
     Ok(json(StatusCode::OK, &Published { matched: taken.matched }))
@@ -54,6 +58,7 @@ pub(crate) async fn publish(call: &Call<'_>, request: &mut Request) -> Result<Re
 pub(super) async fn read_message_body(call: &Call<'_>, request: &mut Request) -> Result<(Vec<u8>, Permit), Problem> {
     let changes = &call.worker.write_limits;
     let most = changes.publish.payload_bytes_max;
+
     // Allow for the worst-case encoding: base64 adds a third, and JSON escapes a control character as six bytes.
     let body_bytes_max = most.saturating_mul(6).saturating_add(BODY_OVERHEAD_BYTES);
     let declared = body::declared_length(request.head().headers());

@@ -53,6 +53,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let is_counted = parameters.flag("count", "count must be true or false")?;
     let selection = select(parameters.get("filter").unwrap_or("#"), parameters.get("prefix"))?;
+
     let from = parse_cursor::<RetainedCursor>(parameters.get("cursor"))?;
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let page = read_page(call, selection, from, limit).await?;
@@ -63,6 +64,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     } else {
         None
     };
+
     let retained = page.messages.into_iter().map(retained_response).collect();
     Ok(json(StatusCode::OK, &RetainedMessages { retained, cursor, total }))
 }
@@ -80,11 +82,13 @@ pub(crate) async fn clear(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let selection = select(filter, parameters.get("prefix"))?;
     let mut from = parse_cursor::<RetainedCursor>(parameters.get("cursor"))?;
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+
     let detail = match selection.prefix {
         "" => "all matching topics".to_owned(),
         prefix => format!("all matching topics that start with {prefix:?}"),
     };
     call.record_audit(AuditAction::DeleteRetained, filter, &detail).await?;
+
     let interrupted = |_: Problem| Problem::not_applied(true).with_detail(INTERRUPTED_ERROR);
     let started = Instant::now();
     let mut deleted = 0;
@@ -95,6 +99,7 @@ pub(crate) async fn clear(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
             .map_err(interrupted)?;
         deleted += page.count;
         from = page.next;
+
         if from.is_none() || started.elapsed() >= CLEAR_TIME_MAX {
             return Ok(json(
                 StatusCode::OK,

@@ -48,6 +48,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let limit = parameters
         .number("limit", 1..=PAGE_SIZES.1, "limit must be an integer from 1 to 1000")?
         .unwrap_or(PAGE_SIZES.0);
+
     let after = parameters.get("after").filter(|after| !after.is_empty()).map(ClientId::new).transpose();
     let after = after.map_err(|_| BadParameter::Invalid("after must be a valid client id"))?;
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
@@ -81,6 +82,7 @@ pub(crate) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, 
 pub(crate) async fn delete(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = path_client_id(call, text)?;
     call.record_audit(AuditAction::DeleteSession, client_id.as_str(), "").await?;
+
     let future = pin!(call.deps.clients.kick(&client_id, true));
     let deleted = InRuntime { runtime: &call.deps.runtime, future }.await;
     match deleted {

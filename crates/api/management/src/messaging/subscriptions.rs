@@ -104,6 +104,7 @@ pub(crate) async fn put(
             "the filter in the body does not match the filter in the path",
         ));
     }
+
     subscribe(call, client_id, filter, given).await
 }
 
@@ -116,11 +117,13 @@ async fn subscribe(
     let invalid = |sentence| Problem::invalid("invalid_subscription", sentence);
     validate_filter(&filter)?;
     check_topic_limits(&filter, call.worker.write_limits.publish).map_err(invalid)?;
+
     let subscription_id = match given.subscription_id {
         None => None,
         Some(number) if number > SUBSCRIPTION_ID_MAX => return Err(invalid(SUBSCRIPTION_ID_ERROR)),
         Some(number) => Some(NonZeroU32::new(number).ok_or(invalid(SUBSCRIPTION_ID_ERROR))?),
     };
+
     let wanted = rollcall_types::Subscription {
         filter,
         qos: qos_from_number(given.qos).ok_or(invalid("qos must be 0, 1 or 2"))?,
@@ -129,18 +132,22 @@ async fn subscribe(
         subscription_id,
         condition: given.condition.map(Arc::from),
     };
+
     if wanted.no_local && rollcall_types::split_shared(&wanted.filter).is_some() {
         return Err(invalid("no_local is not allowed on a shared subscription"));
     }
+
     if let Some(Err(error)) = wanted.condition.as_deref().map(Condition::parse) {
         return Ok(invalid("invalid condition").response_with_detail(&format!("invalid where {error}")));
     }
+
     call.record_audit(AuditAction::Subscribe, client_id.as_str(), &wanted.filter).await?;
     let future = pin!(Arc::clone(&call.deps.clients).subscribe_client(&client_id, wanted.clone()));
     let is_new = InRuntime { runtime: &call.deps.runtime, future }.await.map_err(|error| match error {
         ControlError::NotConnected => Problem::NOT_CONNECTED.with_detail(OFFLINE_ERROR),
         other => other.into(),
     })?;
+
     Ok(json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &subscription_response(wanted)))
 }
 

@@ -51,6 +51,7 @@ pub(super) fn kinds(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         secret_fields: kind.secret_fields.iter().map(|field| (*field).to_owned()).collect(),
         example: (kind.example)(),
     };
+
     Ok(json(StatusCode::OK, &ResourceKinds { kinds: RESOURCE_KINDS.iter().map(info).collect() }))
 }
 
@@ -91,23 +92,29 @@ async fn handle(
             all.retain(|view| !mute_expiry::is_expired(call, &view.body.fields, view.tag));
             all.iter_mut().for_each(|view| mute_expiry::show_end(call, &mut view.body.fields, view.tag));
         }
+
         let items = all.into_iter().map(|view| view.body).collect();
         return Ok(json(StatusCode::OK, &Resources { items }));
     };
+
     let (status, mut resource) = match *request.method() {
         Method::PUT => {
             let only_if = condition::from_request(request)?;
             let mut body = read_json(request, kind).await?;
+
             if is_mute {
                 mute_expiry::resolve(call, &mut body)?;
             }
+
             if take_dry_run(&mut body) {
                 call.review.preview(&operations.validate_put(name, body, only_if).map_err(failed)?).await;
                 return Ok(condition::no_content());
             }
+
             if is_mute {
                 mute_expiry::delete_expired(call).await?;
             }
+
             let sinks = (kind.path == SinkKind::PATH).then_some(&*call.deps.integration);
             let future = pin!(operations.put(name, body, only_if, sinks));
             let written = InRuntime { runtime, future }.await.map_err(failed)?;
@@ -117,14 +124,17 @@ async fn handle(
             if [FleetKind::PATH, AlertRuleKind::PATH].contains(&kind.path) {
                 mute_expiry::delete_expired(call).await?;
             }
+
             let future = pin!(operations.delete(name, condition::from_request(request)?));
             InRuntime { runtime, future }.await.map_err(failed)?;
+
             let future = pin!(call.deps.integration.wait_until_removed(kind.path, name));
             InRuntime { runtime, future }.await;
             return Ok(condition::no_content());
         }
         _ => (StatusCode::OK, operations.get(name).map_err(failed)?),
     };
+
     if kind.path == FleetKind::PATH {
         resource.body.warnings.extend(fleets::warnings::of_fleet(call, name).await);
     } else if is_mute {
@@ -132,6 +142,7 @@ async fn handle(
         let warning = fleets::warnings::of_mute(call, &resource.body.fields).await;
         resource.body.warnings.extend(warning);
     }
+
     Ok(condition::json_with_etag(request, status, resource.tag, &resource))
 }
 
@@ -153,6 +164,7 @@ pub(crate) async fn read_json(request: &mut Request, kind: &DynResourceKind) -> 
             false => problem.into(),
         }
     })?;
+
     // A syntax error has a line and a column, and does not quote the text.
     let text = body::strip_bom(&bytes);
     serde_json::from_slice::<UniqueKeys>(text)

@@ -106,6 +106,7 @@ impl Node {
             policies: Vec::new(),
             offline_record_keep_s: 60,
         };
+
         let caller = Account::new("op", Role::Operator);
         let node = Node {
             state: Mutex::default(),
@@ -114,6 +115,7 @@ impl Node {
             catalog: ResourceCatalog::default(),
             caller,
         };
+
         node.apply(ClusterChange::Form(Box::new(bootstrap)));
         node.apply(ClusterChange::FoundInboxes { asked: [id].into() });
         node.apply(ClusterChange::AdoptFormat { version: 7, asked: [id].into() });
@@ -245,16 +247,21 @@ fn a_write_keeps_the_newest_secret_despite_a_lagging_node_or_a_concurrent_write(
 fn the_catalog_compiles_in_the_order_of_change_and_only_after_a_change() {
     let node = Node::new();
     node.put("b", json!({"url": "http://b"})).unwrap();
+
     let older = node.state.lock().resources().clone();
     node.put("a", json!({"url": "http://a"})).unwrap();
+
     let compiled = node.catalog.watch::<WebhookKind>();
     let before = compiled.load_full();
     assert_eq!(*before, ["b:", "a:"]);
+
     node.put("b", json!({"url": "http://b"})).unwrap();
     node.catalog.update(older);
     assert!(Arc::ptr_eq(&before, &node.catalog.watch::<WebhookKind>().load_full()));
+
     node.put("b", json!({"url": "http://c"})).unwrap();
     assert_eq!(**compiled.load(), ["a:", "b:"]);
+
     node.delete("a").unwrap();
     assert_eq!(**compiled.load(), ["b:"]);
 }
@@ -266,14 +273,17 @@ fn the_uses_limits_format_and_roles_of_the_kind_are_enforced() {
     let with_fallback = json!({"url": "http://b", "fallback": "a"});
     let missing = r#"409 webhook "b" uses webhooks/a, which does not exist; create it first"#;
     assert_eq!(refused("b", with_fallback.clone()), missing);
+
     node.put("a", WebhookKind::example()).unwrap();
     node.put("b", with_fallback).unwrap();
+
     let in_use = r#"409 webhook "a" is used by webhooks/b; change or delete that first"#;
     assert_eq!(response(node.delete("a").unwrap_err(), "a"), in_use);
     assert_eq!(refused("c", WebhookKind::example()), "409 the limit of 2 webhooks is reached; delete one first");
     assert_eq!(refused("a", json!({"url": "ftp://a"})), "422 url: must begin with http");
     assert!(refused("a", json!({"url": "http".repeat(50)})).ends_with("but the limit is 200"));
     assert!(refused("a", json!({"url": "http://a", "compress": true})).contains("uses stored format 8"));
+
     node.caller.role = Role::Viewer;
     assert_eq!(node.delete("b"), Err(ResourceError::RoleTooLow));
 }
@@ -282,11 +292,14 @@ fn the_uses_limits_format_and_roles_of_the_kind_are_enforced() {
 fn the_openapi_document_has_the_paths_and_the_schema_of_the_kind() {
     let mut document = utoipa::openapi::OpenApiBuilder::new().build();
     openapi::describe(&mut document, &KIND);
+
     let document = json!(document);
     assert!(document["paths"]["/api/v1/webhooks"]["get"].is_object());
     assert_eq!(document["paths"]["/api/v1/webhooks/{name}"].as_object().unwrap().len(), 3);
+
     let schema = &document["components"]["schemas"]["Webhook"];
     assert_eq!((&schema["type"], &schema["examples"][0]), (&json!("object"), &WebhookKind::example()));
+
     let auth = &schema["properties"]["auth"];
     assert_eq!((&auth["required"], &auth["properties"]["password"]["writeOnly"]), (&json!([]), &json!(true)));
 }

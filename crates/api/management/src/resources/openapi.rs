@@ -38,6 +38,7 @@ pub(crate) fn describe(document: &mut OpenApi, kind: &DynResourceKind) {
         .response("200", response("replaced", one()))
         .response("201", response("created", one()))
         .response("204", Response::new("valid, if the body has `\"dry_run\": true`"));
+
     let delete = operation(format!("Deletes one {singular}."))
         .parameter(name())
         .parameter(if_match())
@@ -53,27 +54,32 @@ fn resource_schema(kind: &DynResourceKind) -> Value {
     for path in kind.secret_fields {
         mark_write_only(&mut schema, path);
     }
+
     if let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) {
         let revision = "Orders the resources of this kind by their last change. Ignored in a request.";
         let name = "The name in the path. Optional in a request.";
         properties.insert("name".to_owned(), json!({"type": "string", "description": name}));
         properties.insert("revision".to_owned(), json!({"type": "integer", "readOnly": true, "description": revision}));
+
         let warnings = json!({
             "description": "Absent if there are none. Ignored in a request.",
             "type": "array", "readOnly": true, "items": {"$ref": "#/components/schemas/ResourceWarning"},
         });
         properties.insert("warnings".to_owned(), warnings);
     }
+
     if let Some(schema) = schema.as_object_mut() {
         schema.insert("description".to_owned(), kind.description.into());
         schema.insert("examples".to_owned(), json!([(kind.example)()]));
     }
+
     schema
 }
 
 /// Gives each alternative a complete schema with its own name, such as `KafkaSink`, from which generators make a class.
 fn named_schemas(name: &str, schema: Value) -> Vec<(String, Value)> {
     let Some(alternatives) = schema["oneOf"].as_array() else { return vec![(name.to_owned(), schema)] };
+
     let mut named = Vec::new();
     let mut references = Vec::new();
     let mut mapping = Map::new();
@@ -83,10 +89,12 @@ fn named_schemas(name: &str, schema: Value) -> Vec<(String, Value)> {
         let location = Ref::from_schema_name(&variant).ref_location;
         references.push(json!({"$ref": location}));
         mapping.insert(type_name.to_owned(), Value::String(location));
+
         let mut properties = schema["properties"].as_object().cloned().unwrap_or_default();
         properties.extend(alternative["properties"].as_object().cloned().unwrap_or_default());
         named.push((variant, json!({"type": "object", "required": schema["required"], "properties": properties})));
     }
+
     let union = json!({
         "description": schema["description"], "examples": schema["examples"],
         "oneOf": references, "discriminator": {"propertyName": "type", "mapping": mapping},
@@ -100,14 +108,17 @@ fn mark_write_only(schema: &mut Value, path: &str) {
     for alternative in schema.get_mut("oneOf").and_then(Value::as_array_mut).into_iter().flatten() {
         mark_write_only(alternative, path);
     }
+
     let (field, rest) = path.split_once('.').map_or((path, None), |(field, rest)| (field, Some(rest)));
     let Some(property) = schema.get_mut("properties").and_then(|properties| properties.get_mut(field)) else { return };
     if let Some(rest) = rest {
         return mark_write_only(property, rest);
     }
+
     if let Some(property) = property.as_object_mut() {
         property.insert("writeOnly".to_owned(), true.into());
     }
+
     if let Some(required) = schema.get_mut("required").and_then(Value::as_array_mut) {
         required.retain(|name| name != field);
     }
@@ -158,6 +169,7 @@ mod tests {
     fn each_type_of_sink_and_source_has_a_complete_named_schema() {
         let mut document = utoipa::openapi::OpenApiBuilder::new().build();
         RESOURCE_KINDS.iter().for_each(|kind| describe(&mut document, kind));
+
         let document = json!(document);
         let schemas = &document["components"]["schemas"];
         for name in ["Sink", "Source"] {
@@ -178,6 +190,7 @@ mod tests {
                 let alternatives = schema["oneOf"].as_array().into_iter().flatten().chain([&schema]);
                 let fields: Vec<_> = alternatives.filter_map(|one| one.pointer(&pointer)).collect();
                 assert!(!fields.is_empty(), "{}: {path}", kind.path);
+
                 for field in fields {
                     assert_eq!(field["writeOnly"], json!(true), "{}: {path}", kind.path);
                 }

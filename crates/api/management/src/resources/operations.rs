@@ -119,6 +119,7 @@ impl<'a> ResourceOperations<'a> {
         for _ in 0..CONFLICTS_MAX {
             // The write depends on the stored version, which may just have been written through another node.
             self.access.catch_up().await.map_err(|_| ResourceError::NotProposed)?;
+
             let tag = self.stored(name)?.map(|stored| stored.tag);
             let is_met = only_if.is_met_by(tag);
             let mut condition = only_if.clone();
@@ -128,16 +129,19 @@ impl<'a> ResourceOperations<'a> {
                     IntegrationError::ChangePending => ResourceError::ChangePending,
                     _ => ResourceError::NotProposed,
                 })?;
+
                 if is_met {
                     condition = unchanged(tag);
                 }
             }
+
             match self.put_once(name, body.clone(), condition).await {
                 // Only the caller's own condition may fail the request.
                 Err(ResourceError::Refused(ClusterRefusal::ConditionFailed)) if is_met => {}
                 result => return result,
             }
         }
+
         Err(ResourceError::Contended)
     }
 
@@ -145,10 +149,12 @@ impl<'a> ResourceOperations<'a> {
         let PreparedPut { put, only_if, is_new, warning } = self.prepare_put(name, body, only_if)?;
         self.submit(only_if, ManagedChange::PutResource(Box::new(put))).await?;
         let mut resource = self.current_view(name)?;
+
         // It comes first, because no later read repeats it.
         if let Some(warning) = warning {
             resource.body.warnings.insert(0, warning_response(warning));
         }
+
         Ok(Written { is_new, resource })
     }
 
@@ -175,9 +181,11 @@ impl<'a> ResourceOperations<'a> {
     fn prepare_put(&self, name: &str, body: Value, mut only_if: Condition) -> Result<PreparedPut, ResourceError> {
         self.require(self.kind.write_role)?;
         validate_resource_name(name).map_err(ResourceError::Invalid)?;
+
         let mut fields = body_fields(name, body).map_err(ResourceError::Invalid)?;
         let stored = self.stored(name)?;
         let stored_body = stored.as_ref().map(|stored| &stored.content.body);
+
         let cluster_id = self.read(|state| state.settings().map(|settings| settings.cluster_id.clone()))?;
         let public = stored_body.map(|body| self.kind.public_fields(body, self.caller.role)).unwrap_or_default();
         let write = ResourceWrite {
@@ -187,6 +195,7 @@ impl<'a> ResourceOperations<'a> {
             stored: &public,
         };
         (self.kind.complete)(&mut fields, &write);
+
         let given = fields.clone();
         let kept = self.kind.keep_omitted_secrets(&mut fields, stored_body);
         if kept.depends_on_stored {
@@ -197,6 +206,7 @@ impl<'a> ResourceOperations<'a> {
             }
             only_if = unchanged(tag);
         }
+
         let warning = withheld_secrets_warning(&kept.withheld);
         let content = self.validate(fields, given).map_err(|mut error| {
             error.problem.extend(warning.iter().map(|warning| format!("; {}", warning.message)));
@@ -216,6 +226,7 @@ impl<'a> ResourceOperations<'a> {
     pub(crate) async fn submit(&self, only_if: Condition, change: ManagedChange) -> Result<(), ResourceError> {
         // A leader of an earlier release cannot decode the change, so the request would time out instead of failing.
         self.require_format(change.format_version())?;
+
         let requested_by = self.caller.username.clone();
         let source = self.source.to_owned();
         let request = AccessChangeRequest { requested_by, source, only_if, change };
@@ -223,6 +234,7 @@ impl<'a> ResourceOperations<'a> {
             Some(review) => review.commit(request).await,
             None => self.access.change(request).await,
         };
+
         match outcome {
             Ok(ClusterOutcome::Refused(refusal)) => Err(ResourceError::Refused(refusal)),
             Ok(_) => Ok(()),

@@ -81,6 +81,7 @@ impl DetailedProblem {
             }
             ResourceError::Refused(refusal) => return refusal_problem(&refusal).into(),
         };
+
         DetailedProblem::new(problem, detail)
     }
 
@@ -96,9 +97,11 @@ impl DetailedProblem {
 fn shorten(detail: String) -> String {
     const ELLIPSIS: &str = "…";
     const KEPT_BYTES: usize = (DETAIL_BYTES_MAX - ELLIPSIS.len()) / 2;
+
     if detail.len() <= DETAIL_BYTES_MAX {
         return detail;
     }
+
     let head = detail.floor_char_boundary(KEPT_BYTES);
     let tail = detail.ceil_char_boundary(detail.len() - KEPT_BYTES);
     format!("{}{ELLIPSIS}{}", &detail[..head], &detail[tail..])

@@ -42,6 +42,7 @@ impl<'de> Visitor<'de> for UniqueKeys {
             }
             fields.next_value::<Self>()?;
         }
+
         Ok(self)
     }
 }

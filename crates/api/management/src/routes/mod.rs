@@ -28,6 +28,7 @@ pub(crate) fn find(method: &Method, path: &str) -> Result<(&'static Route, PathP
         .filter(|route| route.method == method || !route.has(Flag::FallThrough))
         .find_map(|route| Some((route.path.as_str(), match_path(&route.path, path)?)))
         .ok_or(Problem::NO_SUCH_PATH)?;
+
     let parameters = decode_parameters(raw)?;
     match with_pattern(pattern).find(|route| route.method == method) {
         Some(route) => Ok((route, parameters)),
@@ -105,10 +106,12 @@ mod tests {
             "sinks/s/blocking-records",
             "sources/s/dead-letters",
         ];
+
         for path in get {
             assert_eq!(required_role(&Method::GET, path), Ok(Role::Viewer), "{path}");
             assert!(required_role(&Method::PATCH, path).is_err(), "{path}");
         }
+
         for (method, path, role) in [
             (Method::DELETE, "nodes/n1", Role::Operator),
             (Method::POST, "nodes/n1/drain", Role::Operator),
@@ -167,9 +170,11 @@ mod tests {
         assert_eq!(of("users/a%2Fb%20+").unwrap(), ["users/{username}", "a/b +", ""]);
         assert_eq!(of("policies/a%2525").unwrap(), ["policies/{name}", "a%25", ""]);
         assert_eq!(of("clients/..%2F").unwrap(), ["clients/{client_id}", "../", ""]);
+
         let subscription = ["clients/{client_id}/subscriptions/{filter}", "a/b", "$share/g/+"];
         assert_eq!(of("clients/a%2Fb/subscriptions/%24share%2Fg%2F+").unwrap(), subscription);
         assert_eq!(matched(&Method::POST, "policies/explain").unwrap(), ["policies/explain", "", ""]);
+
         for path in
             ["", "users/", "users/a/", "users/a/b", "users/a/password/x", "users/%ff", "user", "nodes/a/b", "audit/1"]
         {
@@ -182,6 +187,7 @@ mod tests {
         for kind in RESOURCE_KINDS {
             let is_taken = table::fixed_routes().iter().any(|route| match_path(&route.path, kind.path).is_some());
             assert!(!is_taken && RESOURCE_KINDS.iter().filter(|other| other.path == kind.path).count() == 1);
+
             let path = format!("{}/a%2Eb", kind.path);
             let pattern = format!("{}/{{name}}", kind.path);
             assert_eq!(matched(&Method::GET, &path).unwrap(), [pattern.as_str(), "a.b", ""]);
@@ -226,6 +232,7 @@ mod tests {
                 posts.extend((route.method != Method::GET).then(|| format!("{} {}", scope.name(), route.path)));
             }
         }
+
         let expected = [
             "call clients/{client_id}/call",
             "publish messages",

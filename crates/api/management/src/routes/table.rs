@@ -212,12 +212,14 @@ pub(crate) fn resource_routes(kind: &'static DynResourceKind) -> [Route; 4] {
                     let response = alert_webhooks::delete_with_rule(call, request, &name).await;
                     return response.finish(request).await;
                 }
+
                 let name = (!name.is_empty()).then_some(name.as_str());
                 let response = resources::respond(call, request, kind, name).await;
                 response.finish(request).await
             })
         }),
     };
+
     let is_about_fleets = [FleetKind::PATH, AlertRuleKind::PATH, AlertMuteKind::PATH].contains(&kind.path);
     let read_scopes: &'static [Scope] = if is_about_fleets { &[Scope::Status, Scope::Read] } else { &[Scope::Read] };
     let read_flags: &'static [Flag] = if is_about_fleets { &[Flag::Fleets] } else { &[] };

@@ -73,6 +73,7 @@ fn criteria(given: &Parameters<'_>, names: &NodeNames) -> Result<ClientSearch, P
         online: choice(given.get("online"), BOOLEANS, "online must be true or false")?,
         since: time("since")?.map(ClusterTime),
     };
+
     Ok(ClientSearch {
         filter,
         text: text(given)?,

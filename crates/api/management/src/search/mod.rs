@@ -27,14 +27,17 @@ async fn run<T: Send + 'static>(
     if call.read_state(ClusterState::is_restoring)? {
         return Err(StatusError::NotReady.into());
     }
+
     // This reads nothing, but fails like any status query while the cluster awaits a restore.
     call.in_runtime(call.deps.queries.statuses(Vec::new())).await?;
+
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let slots = call.worker.search_slots.clone();
     let queued = async move {
         let _slot = slots.acquire_owned().await;
         search.await
     };
+
     let mut task = JoinSet::new();
     task.spawn_on(async move { tokio::time::timeout(SEARCH_TIMEOUT, queued).await }, &call.deps.runtime);
     match task.join_next().await {

@@ -65,6 +65,7 @@ pub(super) fn address_range(given: &str) -> Option<(IpAddr, IpAddr)> {
         Some((address, prefix)) => (address, Some(prefix.parse::<u32>().ok()?)),
         None => (given, None),
     };
+
     match address.parse::<IpAddr>().ok()?.to_canonical() {
         IpAddr::V4(ip) if prefix.is_none_or(|bits| bits <= 32) => {
             let host = Ipv4Addr::from_bits(prefix.and_then(|bits| u32::MAX.checked_shr(bits)).unwrap_or(0));
@@ -88,9 +89,11 @@ mod tests {
         assert_eq!(range("10.1.2.3/16").unwrap(), "10.1.0.0 10.1.255.255");
         assert_eq!(range("10.1.2.3/0").unwrap(), "0.0.0.0 255.255.255.255");
         assert_eq!(range("2001:db8::1/112").unwrap(), "2001:db8:: 2001:db8::ffff");
+
         for single in ["10.1.2.3", "10.1.2.3/32", "::ffff:10.1.2.3"] {
             assert_eq!(range(single).unwrap(), "10.1.2.3 10.1.2.3");
         }
+
         for invalid in ["", "10.1", "10.1.2.3/33", "::1/129", "10.1.2.3/"] {
             assert_eq!(range(invalid), None, "{invalid}");
         }

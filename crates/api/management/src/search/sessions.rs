@@ -46,6 +46,7 @@ pub(crate) async fn find(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         connected: choice(given.get("connected"), BOOLEANS, "connected must be true or false")?,
         sort: choice(given.get("sort"), SORTS, SORT_ERROR)?.unwrap_or_default(),
     };
+
     let window = window(&given)?;
     let diagnostics = call.deps.diagnostics.clone();
     let page = run(call, async move { diagnostics.search_sessions(search, window).await }).await??;

@@ -45,12 +45,14 @@ const MIN_DELAY_MS_DEFAULT: u64 = 500;
 pub(crate) async fn find(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let given = Parameters::parse_known(call.query.as_deref(), PARAMETERS, PARAMETER_ERROR)?;
     given.get("topic").map(check_topic_name).transpose().map_err(|_| BadParameter::Invalid(TOPIC_ERROR))?;
+
     let search = SubscriptionSearch {
         text: text(&given)?,
         filter: given.get("filter").map(str::to_owned),
         topic: given.get("topic").map(str::to_owned),
         sort: choice(given.get("sort"), SORTS, "sort must be filter or client_id")?.unwrap_or_default(),
     };
+
     let window = window(&given)?;
     let diagnostics = call.deps.diagnostics.clone();
     let NodeSearchResult { page, unresponsive_nodes } =
@@ -64,12 +66,14 @@ pub(crate) async fn find(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         condition: found.condition,
         active: !found.is_suspended,
     });
+
     let response = FoundSubscriptions {
         subscriptions: rows.collect(),
         total: page.total,
         next: cursor(&given, page.next),
         unanswered: unresponsive_nodes.into_iter().map(|node| names.node_name(Some(node))).collect(),
     };
+
     Ok(json(StatusCode::OK, &response))
 }
 
@@ -91,6 +95,7 @@ pub(crate) async fn slow(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let diagnostics = call.deps.diagnostics.clone();
     let NodeSearchResult { page, unresponsive_nodes } =
         run(call, async move { diagnostics.delayed_subscribers(delay_ms, limit).await }).await?;
+
     let names = NodeNames::new(call);
     let rows = page.rows.iter().map(|found| SlowSubscriber {
         client_id: found.client_id.as_str().to_owned(),
@@ -100,6 +105,7 @@ pub(crate) async fn slow(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         in_flight: found.in_flight,
         dropped_messages: found.dropped_messages,
     });
+
     let unanswered = unresponsive_nodes.into_iter().map(|node| names.node_name(Some(node))).collect();
     Ok(json(StatusCode::OK, &SlowSubscribers { subscribers: rows.collect(), total: page.total, unanswered }))
 }

@@ -181,12 +181,14 @@ async fn create_session(
         restriction: grant.restriction,
         sign_in: Some(grant.person),
     };
+
     let request = AccessChangeRequest {
         requested_by: caller.name().to_owned(),
         source: caller.source().to_owned(),
         only_if: Condition::Absent,
         change: ManagedChange::AddToken(Box::new(token)),
     };
+
     match deps.access.change(request).await.map_err(|_| Problem::NO_QUORUM)? {
         ClusterOutcome::Refused(refusal) => Err(refusal_problem(&refusal)),
         _ => Ok(session),

@@ -45,6 +45,7 @@ pub(super) async fn run(context: &Context<'_>, action: &str, parameters: Paramet
             None => ApiError::new("InvalidAction", format!("there is no action {action:?}")),
         });
     };
+
     parameters.allow_only(known)?;
     match parameters.optional_text("InstanceId")? {
         None if !WITHOUT_INSTANCE.contains(&action) => Err(ApiError::missing("InstanceId")),

@@ -69,6 +69,7 @@ impl Owner {
         if context.read(|state| self.find(state, object))?.is_none() {
             return Ok(());
         }
+
         context
             .delete(&self.path(object))
             .await

@@ -41,6 +41,7 @@ impl Kind {
             Kind::Authority => ("CaSn", "ResourceNotFound.Ca"),
             Kind::Device => ("DeviceCertificateSn", "ResourceNotFound.Certificate"),
         };
+
         let given = parameters.text(parameter)?;
         let matching = |id: &String, serial: &str| (*id == given || is_same_serial(serial, &given)).then(|| id.clone());
         let ids: Vec<String> = context.read(|state| match self {
@@ -51,6 +52,7 @@ impl Kind {
                 state.access().certificates().iter().filter_map(|(id, one)| matching(id, &one.serial)).collect()
             }
         })?;
+
         match &ids[..] {
             [id] => Ok(id.clone()),
             [] => Err(ApiError::new(not_found, format!("no certificate has the serial number {given:?}"))),
@@ -119,6 +121,7 @@ pub(super) async fn register_authority(context: &Context<'_>, parameters: &Param
         ..Default::default()
     });
     set_field!(body.state, initial_state(parameters)?);
+
     let authority: api::CertificateAuthority =
         decode(&context.create(Method::POST, "certificate-authorities", &body, ALREADY_EXISTS).await?)?;
     Ok(json!({"InstanceId": context.instance_id, "CaSn": serial_of(&authority.certificate)}))
@@ -156,9 +159,11 @@ pub(super) async fn register_device(context: &Context<'_>, parameters: &Paramete
         let message = "DeviceCertificate must be one PEM certificate that the CA in CaSn has signed";
         return Err(ApiError::new("FailedOperation.CertificateVerificationFailed", message));
     }
+
     let client_id = parameters.optional_text("ClientId")?;
     let mut body = Draft::new(api::GivenCertificate { certificate: pem, client_id, ..Default::default() });
     set_field!(body.state, initial_state(parameters)?);
+
     let device: api::Certificate = decode(&context.create(Method::POST, "certificates", &body, ALREADY_EXISTS).await?)?;
     Ok(
         json!({"InstanceId": context.instance_id, "CaSn": parameters.text("CaSn")?, "DeviceCertificateSn": device.serial}),
@@ -200,6 +205,7 @@ pub(super) async fn list_devices(context: &Context<'_>, parameters: &Parameters)
             return Err(ApiError::invalid("OrderBy must be CREATE_TIME or UPDATE_TIME, followed by _ASC or _DESC"));
         }
     };
+
     context.read(|state| {
         let serials = authority_serials(state);
         let passes = |one: &&DeviceCertificate| {
@@ -210,6 +216,7 @@ pub(super) async fn list_devices(context: &Context<'_>, parameters: &Parameters)
                 _ => one.state.name() == value,
             })
         };
+
         let mut devices: Vec<_> = state.access().certificates().values().filter(passes).collect();
         devices.sort_by_key(|one| order(one));
         paging.page(devices, |one| show_device(one, &serials))

@@ -54,6 +54,7 @@ impl<R: DeserializeOwned, T> PagedList<R, T> {
             if !unanswered.is_empty() {
                 return Err(ApiError::new("ResourceUnavailable", format!("no response from {}", json!(unanswered))));
             }
+
             found.extend(items.into_iter().filter(&passes));
             match next {
                 Some(next) if found.len() < limit => position = format!("&{}={}", self.cursor, encoded(&next)),
@@ -63,6 +64,7 @@ impl<R: DeserializeOwned, T> PagedList<R, T> {
                 }
             }
         }
+
         Err(ApiError::new("LimitExceeded", "too many entries would have to be searched; narrow the request"))
     }
 }
@@ -72,12 +74,14 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
     if limit > CLIENTS_MAX {
         return Err(ApiError::invalid(format!("Number must be at most {CLIENTS_MAX}")));
     }
+
     let online = match parameters.optional::<u8>("OnlineStatus")? {
         None | Some(0) => "",
         Some(1) => "&online=true",
         Some(2) => "&online=false",
         Some(_) => return Err(ApiError::invalid("OnlineStatus must be 0 (all), 1 (online) or 2 (offline)")),
     };
+
     let prefix = parameters.optional_text("ClientId")?.unwrap_or_default();
     let until = parameters.optional::<u64>("MaxTimestamp")?.filter(|at| *at > 0).unwrap_or(u64::MAX);
     let path = format!("clients?limit=1000&prefix={}{online}", encoded(&prefix));
@@ -96,10 +100,12 @@ async fn show_client(context: &Context<'_>, client: &api::Client) -> ActionResul
         true => if_found(context.get(&format!("clients/{id}/subscriptions")).await)?.unwrap_or_default(),
         false => api::Subscriptions::default(),
     };
+
     let show = |one: &api::Subscription| {
         let condition = one.condition.as_ref().map(|condition| json!({"Key": "$where", "Value": condition}));
         json!({"TopicFilter": one.filter, "Qos": one.qos, "UserProperties": condition.as_slice()})
     };
+
     Ok(json!({
         "ClientId": client.client_id,
         "ProtocolVersion": client.protocol_version,
@@ -119,6 +125,7 @@ pub(super) async fn events(context: &Context<'_>, parameters: &Parameters) -> Ac
     let path = format!("{}/connections?limit=1000&from={from}&to={to}", path(parameters)?);
     let page = |page: api::Connections| Page { items: page.events, next: page.next, unanswered: Vec::new() };
     let events: Vec<Value> = PagedList { path, cursor: "cursor", page }.read(context, usize::MAX, |_| true).await?;
+
     let info = |(name, value): (&String, &Value)| json!({"Key": name, "Value": value.as_str().map_or(value.to_string(), String::from)});
     let show = |event: &Value| {
         let fields = event.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
@@ -126,6 +133,7 @@ pub(super) async fn events(context: &Context<'_>, parameters: &Parameters) -> Ac
         let event = api::RecordedEvent::deserialize(event).unwrap_or_default();
         json!({"ClientId": event.clientid, "Event": event.event, "Timestamp": event.timestamp, "Info": fields})
     };
+
     Ok(json!({"Events": events.iter().map(show).collect::<Vec<_>>()}))
 }
 
@@ -146,6 +154,7 @@ pub(super) async fn will(context: &Context<'_>, parameters: &Parameters) -> Acti
         "WillDelayInterval": will.delay_s,
         "PublishAfter": will.due_at,
     });
+
     Ok(show_properties(fields, &will.message))
 }
 

@@ -112,11 +112,14 @@ impl<'a> Context<'a> {
         head.method = method.clone();
         head.uri = format!("{PREFIX}{path}").parse().map_err(|_| ApiError::invalid("a parameter is too long"))?;
         head.headers.insert(CONTENT_LENGTH, length);
+
         if let Some(name) = precondition {
             head.headers.insert(name, HeaderValue::from_static("*"));
         }
+
         let (route, parameters) = routes::find(&method, request.path())?;
         route.authorize(self.call.caller.account(), &parameters)?;
+
         let call = Call {
             caller: self.call.caller.clone(),
             access: RouteAccess::new(self.call.deps, route),
@@ -124,14 +127,17 @@ impl<'a> Context<'a> {
             review: Review::new(self.call.worker),
             ..self.call
         };
+
         let response = (route.handler)(&call, &mut request, parameters).await;
         let response = response.unwrap_or_else(|problem| into_buffered(problem_response(&request, problem)));
         let status = response.status();
+
         // No action uses a route that streams its response.
         let body = response.into_body().try_into_bytes().map_err(|_| Problem::NO_SUCH_PATH)?;
         if status.is_success() {
             return Ok(body);
         }
+
         let problem: api::Problem = decode(&body).unwrap_or_default();
         Err(ApiError::from_problem(status, &problem.code, &problem.detail))
     }

@@ -57,11 +57,13 @@ fn set_fields(rule: Rule, parameters: &Parameters) -> Result<Draft<Rule>, ApiErr
     set_field!(rule.actions, base64_json(parameters, "Actions")?);
     set_field!(rule.priority, parameters.optional("Priority")?);
     set_field!(rule.remark, parameters.optional("Remark")?);
+
     match parameters.optional("Status")? {
         None | Some(0) => {}
         Some(status @ (ACTIVE | INACTIVE)) => rule.body.enabled = status == ACTIVE,
         Some(_) => return Err(ApiError::invalid("Status must be 1 (active) or 2 (inactive)")),
     }
+
     Ok(rule)
 }
 
@@ -70,14 +72,17 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
     for required in ["Condition", "Actions", "Priority"] {
         parameters.required::<Value>(required)?;
     }
+
     let condition = Default::default();
     let actions = Default::default();
     let blank = Rule { condition, actions, priority: 0, enabled: false, remark: String::new() };
     let mut rule = json!(set_fields(blank, parameters)?);
+
     // An empty string counts as omitted, which the handler reports as a missing field.
     if let (None, Some(fields)) = (parameters.optional_text("Actions")?, rule.as_object_mut()) {
         fields.remove("actions");
     }
+
     let attributes = new_attributes(context, &name, String::new())?;
     context.create(Method::PUT, &path(&name), &rule, ALREADY_EXISTS).await?;
     Owner::Rule.store(context, &attributes).await?;
@@ -95,6 +100,7 @@ pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> Ac
         context.delete(&path(&attributes.object)).await?;
         Owner::Rule.remove(context, &attributes.object).await?;
     }
+
     Owner::Rule.store(context, &Attributes { object: name, ..attributes }).await.map(|()| json!({}))
 }
 
@@ -110,11 +116,13 @@ pub(super) async fn set_priorities(context: &Context<'_>, parameters: &Parameter
     if changes.len() > all.len() {
         return Err(ApiError::invalid("Priorities has more entries than there are rules"));
     }
+
     let rules = changes.iter().map(|change| find(&all, change.id)).collect::<Result<Vec<_>, _>>()?;
     for ((mut rule, attributes), change) in rules.into_iter().zip(changes) {
         rule.priority = change.priority;
         context.update(&path(&attributes.object), &rule, NOT_FOUND).await?;
     }
+
     Ok(json!({}))
 }
 
@@ -130,6 +138,7 @@ fn encode(fields: &Value) -> String {
 pub(super) async fn list(context: &Context<'_>, _: &Parameters) -> ActionResult {
     let mut rules = listed(context).await?;
     rules.sort_by_key(|(rule, _)| rule.priority);
+
     let show = |(rule, attributes): (Rule, Attributes)| {
         json!({
             "Id": attributes.id,
@@ -144,5 +153,6 @@ pub(super) async fn list(context: &Context<'_>, _: &Parameters) -> ActionResult 
             "UpdateTime": attributes.updated_at,
         })
     };
+
     Ok(json!({"Data": rules.into_iter().map(show).collect::<Vec<_>>()}))
 }

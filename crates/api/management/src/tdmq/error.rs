@@ -54,6 +54,7 @@ impl ApiError {
             (400 | 408 | 422, _) => "InvalidParameterValue",
             _ => "ResourceUnavailable",
         };
+
         ApiError::new(code, detail)
     }
 }

@@ -37,6 +37,7 @@ fn body(parameters: &Parameters) -> Result<api::GivenIdentity, ApiError> {
         Some("2" | "DISABLE" | "DISABLED") => Some(false),
         Some(_) => return Err(ApiError::invalid("Status must be 1 (enabled) or 2 (disabled)")),
     };
+
     let properties = parameters.optional::<Vec<Property>>("PropagatingProperties")?;
     let renamed = |all: Vec<Property>| {
         all.into_iter().map(|one| api::UserProperty { name: one.key, value: one.value }).collect::<Vec<_>>()
@@ -99,8 +100,10 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
             skip = if page.has_more { skip + page.identities.len() as u64 } else { count.total };
             found.extend(page.identities);
         }
+
         skip = skip.saturating_sub(count.total);
     }
+
     let view = if context.is_admin() && !found.is_empty() {
         let detail = format!("{} identities from offset {offset}", found.len());
         call.record_audit(AuditAction::ReadDeviceKeys, "", &detail).await?;
@@ -108,5 +111,6 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
     } else {
         without_keys
     };
+
     Ok(json!({"Data": found.into_iter().map(|(id, one)| show(context, &view(&id, one))).collect::<Vec<_>>()}))
 }

@@ -18,6 +18,7 @@ async fn common_fields(context: &Context<'_>) -> Result<(Value, u64), super::Api
         "ClientNumLimit": limit("connections"),
         "MaxSubscription": limit("subscriptions"),
     });
+
     Ok((fields, cluster.formed_at))
 }
 
@@ -33,9 +34,11 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
     let filters = parameters.filters(&["InstanceId", "InstanceName", "InstanceStatus"])?;
     let (mut instance, formed_at_ms) = common_fields(context).await?;
     instance["CreateTime"] = json!(formed_at_ms);
+
     let matches = |name: &str, value: &str| {
         instance[name].as_str().is_some_and(|own| own == value || (name == "InstanceName" && own.contains(value)))
     };
+
     // The cluster has no tags.
     let is_listed =
         filters.accept(matches) && parameters.optional::<Vec<Value>>("TagFilters")?.is_none_or(|tags| tags.is_empty());
@@ -50,6 +53,7 @@ pub(super) async fn endpoints(context: &Context<'_>, _: &Parameters) -> ActionRe
             json!({"Type": "mqtt-tcp", "Url": format!("tcp://{address}"), "Host": host, "Port": port.parse::<u16>().ok()}),
         )
     };
+
     context.read(|state| {
         let serving = state.members().values().filter(|member| !member.leaving);
         json!({"Endpoints": serving.filter_map(|member| show(member.addresses.mqtt.as_ref()?)).collect::<Vec<_>>()})

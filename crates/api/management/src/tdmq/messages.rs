@@ -36,11 +36,13 @@ pub(super) async fn publish(context: &Context<'_>, parameters: &Parameters) -> A
         (None, None) => return Err(ApiError::missing("TargetTopic or TargetClientId")),
         _ => return Err(ApiError::invalid("TargetClientId cannot be combined with TargetTopic or Retain")),
     };
+
     let is_base64 = match parameters.optional_text("Encoding")?.as_deref() {
         None | Some("plain") => false,
         Some("base64") => true,
         Some(_) => return Err(ApiError::invalid("Encoding must be plain or base64")),
     };
+
     let qos = parameters.optional("Qos")?.unwrap_or(1_u8);
     let payload = parameters.required::<String>("Payload")?;
     let (payload, payload_base64) = if is_base64 { (None, Some(payload)) } else { (Some(payload), None) };
@@ -59,6 +61,7 @@ async fn search(
     if check_topic_filter(&filter).is_err() || from_ms > to_ms {
         return Err(ApiError::invalid("Topic must be a valid topic, and StartTime must not be after EndTime"));
     }
+
     let matches = Arc::new(move |record: &Record| filter_matches(&filter, &record.message.topic));
     let mut found = Vec::new();
     let mut cursor = None;
@@ -67,15 +70,18 @@ async fn search(
         if began.elapsed() > SEARCH_TIMEOUT {
             return Err(ApiError::new("LimitExceeded", "the search did not finish in time; narrow the time range"));
         }
+
         let limit = (limit - found.len()).min(RECORDS_PER_PAGE);
         let query = HistoryQuery { from_ms, to_ms, filter: matches.clone(), cursor, limit };
         let page = run(&context.call, context.call.deps.integration.messages(query)).await?;
         page.items.iter().for_each(|record| found.push(show(found.len(), record)));
         cursor = page.next;
+
         if cursor.is_none() {
             break;
         }
     }
+
     Ok(found)
 }
 
@@ -84,10 +90,12 @@ pub(super) async fn by_topic(context: &Context<'_>, parameters: &Parameters) -> 
         let message = "jq expressions are not supported; use GET /api/v1/messages?where= with an SQL condition";
         return Err(ApiError::new("UnsupportedOperation", message));
     }
+
     let limit = parameters.optional("MaxNumber")?.unwrap_or(BY_TOPIC_DEFAULT);
     if limit > BY_TOPIC_MAX {
         return Err(ApiError::invalid(format!("MaxNumber must be at most {BY_TOPIC_MAX}")));
     }
+
     let show = |_, record: &Record| {
         json!({
             "MessageId": record.id.to_string(),
@@ -97,6 +105,7 @@ pub(super) async fn by_topic(context: &Context<'_>, parameters: &Parameters) -> 
             "OriginTopic": record.message.topic,
         })
     };
+
     let times = (parameters.required("StartTime")?, u64::MAX);
     Ok(json!({"Data": search(context, parameters.text("Topic")?, times, limit, show).await?}))
 }
@@ -109,6 +118,7 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
             "Topic must have no wildcard, and Offset plus Limit must be at most {LISTED_MAX}"
         )));
     }
+
     let show = |position, record: &Record| match (offset..offset + limit).contains(&position) {
         false => Value::Null,
         true => json!({
@@ -119,8 +129,10 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
             "Qos": (record.message.qos as u8).to_string(),
         }),
     };
+
     let times = (parameters.required("StartTime")?, parameters.required("EndTime")?);
     let mut output = paging.page(search(context, format!("{root}/#"), times, LISTED_MAX, show).await?, |item| item);
+
     // Every request searches again, so the id only has to be returned.
     output["TaskRequestId"] =
         json!(parameters.optional_text("TaskRequestId")?.unwrap_or_else(|| context.now_ms().to_string()));
@@ -144,6 +156,7 @@ pub(super) async fn details(context: &Context<'_>, parameters: &Parameters) -> A
         "OriginTopic": message.topic,
         "Retain": message.retain,
     });
+
     Ok(show_properties(fields, &message))
 }
 
@@ -159,6 +172,7 @@ pub(super) fn show_properties(mut output: Value, message: &api::Message) -> Valu
     output["CorrelationData"] = json!(properties.correlation_data_base64);
     output["MessageExpiryInterval"] = json!(properties.message_expiry_interval);
     output["PayloadFormatIndicator"] = json!(properties.payload_format_indicator);
+
     let user = properties.user_properties.iter();
     output["UserProperties"] = user.map(|one| json!({"Key": one.name, "Value": one.value})).collect();
     output

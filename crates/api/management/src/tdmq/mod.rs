@@ -69,14 +69,17 @@ async fn run(thread: &WorkerThread, request: &mut Request) -> ActionResult {
     if request.method() != Method::POST {
         return Err(ApiError::new("UnsupportedProtocol", "use POST with a JSON body"));
     }
+
     let worker = thread.worker()?;
     let account = authenticate(&worker.deps, request, &body)?;
     let caller = Caller::from_account(&worker.deps, account.into(), source_address(request))?;
+
     let required = |name| header(request, name).ok_or_else(|| ApiError::missing(&format!("the header {name}")));
     let action = required(ACTION_HEADER)?;
     if required("x-tc-version")? != VERSION {
         return Err(ApiError::new("NoSuchVersion", format!("only version {VERSION} is supported")));
     }
+
     let context = Context::new(Call {
         worker,
         deps: &worker.deps,
@@ -87,6 +90,7 @@ async fn run(thread: &WorkerThread, request: &mut Request) -> ActionResult {
         query: None,
         review: Review::new(worker),
     })?;
+
     actions::run(&context, action, Parameters::parse(&body)?).await
 }
 
@@ -100,30 +104,36 @@ fn authenticate(deps: &Dependencies, request: &Request, body: &[u8]) -> Result<A
     if deps.admission.is_blocked(source, "") {
         return Err(ApiError::new("RequestLimitExceeded", "too many failed authentication attempts from this address"));
     }
+
     // HTTP/2 has the host in the URI.
     let authority = request.uri().authority().map(|authority| authority.as_str());
     let headers = |name: &str| header(request, name).or(authority.filter(|_| name == "host"));
     let signed = SignedRequest::parse(&headers)?;
     let mut stored = None;
+
     let key = ResourceKey::new(AccessKeyKind::PATH, signed.secret_id);
     if !deps.access.inspect_state(&mut |state| stored = state.resources().get(&key).map(|one| one.content.body.clone()))
     {
         return Err(Problem::NO_CLUSTER_YET.into());
     }
+
     let rejected = |error| {
         deps.admission.record_failure(source);
         error
     };
+
     let key = stored.and_then(|body| serde_json::from_str::<<AccessKeyKind as ResourceKind>::Body>(&body.0).ok());
     let unknown = "there is no access key with this SecretId; create one with `rollcall resources set access-keys`";
     let key = key.ok_or_else(|| rejected(ApiError::new("AuthFailure.SecretIdNotFound", unknown)))?;
     signed.verify(&key.secret_key, &headers, body).map_err(rejected)?;
     signed.check_age(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())?;
+
     let role = match key.role {
         rollcall_cluster::Role::Admin => Role::Admin,
         rollcall_cluster::Role::Operator => Role::Operator,
         rollcall_cluster::Role::Viewer => Role::Viewer,
         rollcall_cluster::Role::Client => return Err(Problem::ROLE_TOO_LOW.into()),
     };
+
     Ok(Account { origin: AccountOrigin::ApiToken, ..Account::new(format!("key:{}", signed.secret_id), role) })
 }

@@ -53,6 +53,7 @@ fn listed(context: &Context<'_>) -> Result<Vec<Listed>, ApiError> {
             lowest_free = priority.saturating_add(1);
             Listed { policy: policy.clone(), attributes, priority }
         };
+
         state.policies().iter().enumerate().map(entry).collect()
     })
 }
@@ -89,6 +90,7 @@ async fn confirm_position(context: &Context<'_>, name: &str, priority: u32) -> R
     for _ in 0..PLACEMENT_ATTEMPTS {
         let all = listed(context)?;
         let position = position_for(&all, name, priority)?;
+
         let own = all.iter().position(|one| one.policy.name == name);
         let agrees = |(at, one): (usize, &Listed)| {
             one.attributes.priority.is_none_or(|other| other.cmp(&priority) == Some(at).cmp(&own))
@@ -96,9 +98,11 @@ async fn confirm_position(context: &Context<'_>, name: &str, priority: u32) -> R
         if own.is_none() || all.iter().enumerate().all(agrees) {
             return Ok(());
         }
+
         move_to(context, name, position).await?;
         actix_web::rt::time::sleep(PLACEMENT_RETRY_DELAY).await;
     }
+
     let message =
         "the policy is stored, but the list's order contradicts the priorities; call UpdateAuthorizationPolicyPriority";
     Err(ApiError::new(CONFLICT, message))
@@ -111,24 +115,29 @@ fn set_fields(policy: api::GivenPolicy, parameters: &Parameters) -> Result<Draft
             |text: String| text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(String::from).collect();
         Ok(parameters.optional(name)?.map(split))
     };
+
     if parameters.optional::<u32>("PolicyVersion")?.is_some_and(|version| version != 1) {
         return Err(ApiError::invalid("PolicyVersion must be 1"));
     }
+
     let mut policy = Draft::new(policy);
     set_field!(policy.effect, parameters.optional("Effect")?);
     set_field!(policy.retain, parameters.optional("Retain")?);
     set_field!(policy.actions, list("Actions")?.map(Value::from));
     set_field!(policy.resources, list("Resources")?.map(Value::from));
+
     let levels =
         list("Qos")?.map(|levels| levels.iter().map(|level| level.parse::<u8>()).collect::<Result<Vec<_>, _>>());
     let levels = levels.transpose().map_err(|_| ApiError::invalid("Qos must be a list such as 0,1,2"))?;
     set_field!(policy.qos, levels.map(Value::from));
+
     let api::GivenPolicy { username, client_id, ip, .. } = &mut policy.body;
     for (parameter, field) in [("Username", username), ("ClientId", client_id), ("Ip", ip)] {
         if let Some(text) = parameters.optional::<String>(parameter)? {
             *field = (!text.is_empty()).then_some(text);
         }
     }
+
     // Read as a pattern, a regular expression would match nothing, so a deny policy would silently deny nothing.
     let is_expression =
         |id: String| id.contains(['^', '[', '|', '\\']) || id.contains(".*") || id.contains(".+") || id.ends_with('$');
@@ -137,11 +146,13 @@ fn set_fields(policy: api::GivenPolicy, parameters: &Parameters) -> Result<Draft
             "ClientId is a pattern with *, not a regular expression: write sensor-.* as sensor-*",
         ));
     }
+
     for name in ["Username", "ClientId"] {
         if parameters.optional_text(name)?.is_some_and(|pattern| pattern.contains(',')) {
             return Err(ApiError::invalid(format!("{name} is one pattern, not a list: create a policy for each")));
         }
     }
+
     Ok(policy)
 }
 
@@ -149,9 +160,11 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
     let _turn = CHANGES.lock().await;
     let name = parameters.text("PolicyName")?;
     let priority = parameters.required("Priority")?;
+
     for required in ["Effect", "Actions"] {
         parameters.text(required)?;
     }
+
     let blank = api::GivenPolicy {
         name: None,
         effect: api::Effect::Deny,
@@ -163,10 +176,12 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
         qos: None,
         retain: api::RetainCondition::default(),
     };
+
     let policy = set_fields(blank, parameters)?;
     let all = listed(context)?;
     let attributes = new_attributes(context, &name, parameters.optional("Remark")?.unwrap_or_default())?;
     let position = position_for(&all, &name, priority)?;
+
     context.create(Method::PUT, &path(&name), &policy, DUPLICATE_NAME).await?;
     move_to(context, &name, position).await?;
     Owner::Policy.store(context, &Attributes { priority: Some(priority), ..attributes.clone() }).await?;
@@ -180,15 +195,18 @@ pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> Ac
     let Listed { policy, attributes, priority } = find(&all, parameters.required("Id")?)?;
     let old_name = &policy.name;
     let name = parameters.optional_text("PolicyName")?.unwrap_or_else(|| policy.name.clone());
+
     let new_priority = parameters.optional("Priority")?.filter(|new| new != priority);
     let position = match new_priority {
         Some(priority) => position_for(&all, old_name, priority)?,
         None => all.iter().position(|one| one.policy.name == *old_name).unwrap_or_default(),
     };
+
     let remark = parameters.optional("Remark")?.unwrap_or_else(|| attributes.remark.clone());
     let priority = new_priority.or(attributes.priority);
     let attributes = validated(Attributes { object: name.clone(), priority, remark, ..attributes.clone() })?;
     let body = set_fields(api::GivenPolicy::from(Policy { name: name.clone(), ..policy.clone() }), parameters)?;
+
     if name == *old_name {
         context.update(&path(&name), &body, POLICY_NOT_FOUND).await?;
     } else {
@@ -198,11 +216,14 @@ pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> Ac
         context.delete(&path(old_name)).await?;
         Owner::Policy.remove(context, old_name).await?;
     }
+
     move_to(context, &name, position).await?;
     Owner::Policy.store(context, &attributes).await?;
+
     if let Some(priority) = new_priority {
         confirm_position(context, &name, priority).await?;
     }
+
     Ok(json!({}))
 }
 
@@ -224,6 +245,7 @@ pub(super) async fn set_priorities(context: &Context<'_>, parameters: &Parameter
             one.attributes.priority = Some(*priority);
         }
     }
+
     let ids: BTreeSet<_> = changes.iter().map(|change| change.id).collect();
     let mut priorities = BTreeSet::new();
     if ids.len() < changes.len()
@@ -232,6 +254,7 @@ pub(super) async fn set_priorities(context: &Context<'_>, parameters: &Parameter
         let code = "FailedOperation.DuplicateAuthorizationIdOrPriority";
         return Err(ApiError::new(code, "an Id appears twice, or two policies would have the same priority"));
     }
+
     all.sort_by_key(|one| (one.priority, one.attributes.priority.is_none()));
     for (position, Listed { policy, attributes, .. }) in all.iter().enumerate() {
         move_to(context, &policy.name, position).await?;
@@ -239,6 +262,7 @@ pub(super) async fn set_priorities(context: &Context<'_>, parameters: &Parameter
             Owner::Policy.store(context, attributes).await?;
         }
     }
+
     Ok(json!({}))
 }
 
@@ -264,5 +288,6 @@ pub(super) async fn list(context: &Context<'_>, _: &Parameters) -> ActionResult 
             "UpdateTime": attributes.updated_at,
         })
     };
+
     Ok(json!({"Data": listed(context)?.into_iter().map(show).collect::<Vec<_>>()}))
 }

@@ -35,6 +35,7 @@ impl<'r> SignedRequest<'r> {
             let form = "Credential=ID/DATE/mqtt/tc3_request, SignedHeaders=content-type;host, Signature=HEX";
             ApiError::new("AuthFailure.InvalidAuthorization", format!("Authorization must be: {ALGORITHM} {form}"))
         })?;
+
         signed.timestamp = headers("x-tc-timestamp").ok_or_else(|| ApiError::missing("the header x-tc-timestamp"))?;
         signed.timestamp_s =
             signed.timestamp.parse().map_err(|_| ApiError::invalid("X-TC-Timestamp must be in seconds"))?;
@@ -47,12 +48,14 @@ impl<'r> SignedRequest<'r> {
         let [secret_id, date, service, TERMINATOR] = field("Credential=")?.split('/').collect::<Vec<_>>()[..] else {
             return None;
         };
+
         let signed_headers = field("SignedHeaders=")?;
         let hex = field("Signature=")?;
         let names: Vec<_> = signed_headers.split(';').collect();
         if names.len() > SIGNED_HEADERS_MAX || !names.contains(&"content-type") || !names.contains(&"host") {
             return None;
         }
+
         let byte = |at| u8::from_str_radix(hex.get(at..at + 2).filter(|pair| !pair.starts_with('+'))?, 16).ok();
         let signature = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
         Some(SignedRequest { secret_id, date, service, signed_headers, signature, timestamp: "", timestamp_s: 0 })
@@ -62,23 +65,27 @@ impl<'r> SignedRequest<'r> {
         let failure = |message| Err(ApiError::new("AuthFailure.SignatureFailure", message));
         let time = i64::try_from(self.timestamp_s).ok().and_then(|at| OffsetDateTime::from_unix_timestamp(at).ok());
         let host = headers("host").unwrap_or_default().trim();
+
         // The SDKs for Java and Node.js take the service from the endpoint's name. A request to another service of
         // Tencent Cloud is still rejected, so that it cannot be replayed here if a user has kept the same key.
         let is_other_service = self.service != SERVICE && host.to_ascii_lowercase().contains(TENCENT_DOMAIN);
         if is_other_service || time.is_none_or(|time| time.date().to_string() != self.date) {
             return failure("the credential scope must be the UTC date of X-TC-Timestamp and the service mqtt");
         }
+
         let is_unsigned = headers("x-tc-content-sha256") == Some(UNSIGNED_PAYLOAD);
         let payload_hash = sha256_hex(if is_unsigned { UNSIGNED_PAYLOAD.as_bytes() } else { body });
         let lines_with = |host: &str| -> String {
             let value = |name: &str| if name == "host" { host } else { headers(name).unwrap_or_default().trim() };
             self.signed_headers.split(';').map(|name| format!("{name}:{}\n", value(name))).collect()
         };
+
         // The SDK for Node.js signs the host without its port.
         let host_name =
             host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |pair| pair.0);
         let as_sent = lines_with(host);
         let without_port = lines_with(host_name);
+
         let scope = [self.date, self.service, TERMINATOR];
         let key = scope.iter().try_fold(format!("TC3{secret_key}").into_bytes(), |key, part| {
             Some(mac(&key, part)?.finalize().into_bytes().to_vec())
@@ -88,6 +95,7 @@ impl<'r> SignedRequest<'r> {
             let text = format!("{ALGORITHM}\n{}\n{}\n{request_hash}", self.timestamp, scope.join("/"));
             key.as_ref().and_then(|key| mac(key, &text)).is_some_and(|mac| mac.verify_slice(&self.signature).is_ok())
         };
+
         // The scheme signs header values in lower case, but some SDKs sign them as they are.
         match [as_sent.to_ascii_lowercase(), as_sent, without_port.to_ascii_lowercase()].iter().any(matches) {
             true => Ok(()),
@@ -139,6 +147,7 @@ mod tests {
             "host" => Some(host),
             _ => None,
         };
+
         let signed = SignedRequest::parse(&headers).map_err(|error| error.code)?;
         signed
             .verify(SECRET, &headers, body.as_bytes())
@@ -150,6 +159,7 @@ mod tests {
     fn a_signature_covers_the_host_and_the_body_for_five_minutes() {
         let valid = authorization();
         let failure = Err("AuthFailure.SignatureFailure");
+
         assert_eq!(check(&valid, "Broker:8081", "{}", 1_900_000_300), Ok(()));
         assert_eq!(check(&valid, "broker:8081", "{}", 1_899_999_699), Err("AuthFailure.SignatureExpire"));
         assert_eq!(check(&valid, "other:8081", "{}", 1_900_000_000), failure);

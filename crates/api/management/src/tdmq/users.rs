@@ -23,11 +23,13 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
     let attributes = new_attributes(context, &name, parameters.optional("Remark")?.unwrap_or_default())?;
     let user = api::GivenUser { role: Some(api::Role::Client), password: Some(password), ..Default::default() };
     context.create(Method::PUT, &format!("users/{}", encoded(&name)), &user, ALREADY_EXISTS).await?;
+
     // There can be far more users than attributes, so only a remark is worth storing.
     match attributes.remark.is_empty() {
         true => Owner::User.remove(context, &name).await?,
         false => Owner::User.store(context, &attributes).await?,
     }
+
     Ok(json!({}))
 }
 
@@ -67,12 +69,14 @@ fn set_block_fields(
     set_field!(rule.include, parameters.optional("Include")?);
     set_field!(rule.excludes, parameters.optional("Excludes")?);
     set_field!(rule.remark, parameters.optional("Remark")?);
+
     if let Some(at) = parameters.optional::<i64>("ExpireTime")? {
         if at > 0 && at.unsigned_abs() <= context.now_ms() {
             return Err(ApiError::invalid("ExpireTime must be 0, or a future Unix time in milliseconds"));
         }
         rule.body.expires_at = (at > 0).then_some(at.unsigned_abs());
     }
+
     Ok(rule)
 }
 
@@ -91,6 +95,7 @@ pub(super) async fn create_block_rule(context: &Context<'_>, parameters: &Parame
         expires_in_s: None,
         remark: String::new(),
     };
+
     let rule = set_block_fields(context, rule, parameters)?;
     context.create(Method::PUT, &format!("block-rules/{}", encoded(&name)), &rule, ALREADY_EXISTS).await?;
     Ok(json!({"InstanceId": context.instance_id, "Name": name}))
@@ -121,6 +126,7 @@ pub(super) async fn list_block_rules(context: &Context<'_>, _: &Parameters) -> A
             "Remark": rule.remark,
         })
     };
+
     let rules: Vec<_> = context.get::<api::BlockRules>("block-rules").await?.block_rules.iter().map(show).collect();
     Ok(json!({"TotalCount": rules.len(), "Data": rules}))
 }

@@ -23,6 +23,7 @@ fn a_token_authenticates_every_query() {
         assert_eq!(connection.ask("GET", path, "Authorization: Bearer rct_t_x\r\n").status(), 401, "{path}");
     }
     assert_eq!(connection.post("/client-ids/status", TOKEN, r#"{"client_ids":["a"]}"#).status(), 200);
+
     *running.world.permission.lock().unwrap() = ConnectPermission::Blocked;
     assert_eq!(connection.ask("GET", QUERIES[0], TOKEN).status(), 403);
 }
@@ -45,6 +46,7 @@ fn revoking_a_token_ends_its_event_stream() {
     let running = with_token(Role::Viewer);
     let mut connection = running.connect();
     assert_eq!(connection.ask("GET", "/presence/events", TOKEN).status(), 200);
+
     connection.read_past("event: position");
     *running.world.bearer.lock().unwrap() = None;
     running.world.access_version.fetch_add(1, Ordering::SeqCst);

@@ -24,9 +24,11 @@ fn answers(running: &Running, answers: &[(&str, Result<OnlineStatus, StatusError
 fn batch_results_keep_request_order_and_duplicates() {
     let running = start();
     answers(&running, &[("b/2", Ok(online())), ("gone", Ok(OnlineStatus { online: false, ..online() }))]);
+
     let mut connection = running.connect();
     let answer = connection.post(PATH, &json(), &ids(&["a", "b/2", "gone", "a", "b/2"]));
     assert_eq!(answer.status_line, "HTTP/1.1 200 OK");
+
     let a = r#"{"client_id":"a","online":false,"epoch":null,"node":null,"partition":3,"index":41}"#;
     let place = r#""partition":5,"index":18446744073709551615"#;
     let b = format!(r#"{{"client_id":"b/2","online":true,"epoch":9007199254740991,"node":"n1",{place}}}"#);
@@ -34,6 +36,7 @@ fn batch_results_keep_request_order_and_duplicates() {
     assert_eq!(answer.body, format!(r#"{{"results":[{a},{b},{gone},{a},{b}]}}"#));
     assert_eq!(answer.header("content-type"), Some("application/json"));
     assert_eq!(answer.header("cache-control"), Some("no-store"));
+
     let asked = Call::Statuses(["a", "b/2", "gone", "a", "b/2"].map(str::to_owned).to_vec());
     let expected = [Call::CachedBasic, Call::Authenticate, Call::MayConnect(None), Call::Charge(5), asked];
     assert_eq!(running.world.calls(), expected);
@@ -48,6 +51,7 @@ fn batch_results_keep_request_order_and_duplicates() {
 fn a_batch_accepts_the_client_id_parameter_and_any_content_type() {
     let running = start();
     let mut connection = running.connect();
+
     // The second is what `curl -d` and Python's urllib send.
     let named = ["application/json", "application/x-www-form-urlencoded", "text/plain; charset=utf-8"];
     let named = named.map(|name| format!("Content-Type: {name}\r\n"));
@@ -62,6 +66,7 @@ fn a_batch_accepts_the_client_id_parameter_and_any_content_type() {
 fn a_batch_over_1000_ids_is_rejected_without_charge() {
     let running = start();
     let mut connection = running.connect();
+
     let many: Vec<String> = (0..1001).map(|n| format!("VIN{n:07}")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let answer = connection.post(PATH, &json(), &ids(&many[..1000]));
@@ -69,6 +74,7 @@ fn a_batch_over_1000_ids_is_rejected_without_charge() {
     assert_eq!(body["results"].as_array().unwrap().len(), 1000);
     assert_eq!(body["results"][999]["client_id"], "VIN0000999");
     assert!(running.world.calls().contains(&Call::Charge(1000)));
+
     let answer = connection.post(PATH, &json(), &ids(&many));
     assert_eq!((answer.status(), answer.problem_code().as_str()), (400, "too_many_client_ids"));
     assert!(!running.world.calls().iter().any(|call| matches!(call, Call::Charge(_) | Call::Statuses(_))));
@@ -95,10 +101,12 @@ fn an_invalid_batch_is_rejected_with_a_reason_and_not_charged() {
         ("{\"client_ids\":[\"a\",\"\\u0000\"]}", "bad_client_id"),
         (long.as_str(), "bad_client_id"),
     ];
+
     for (body, code) in refused {
         let answer = connection.post(PATH, &json(), body);
         assert_eq!((answer.status(), answer.problem_code().as_str()), (400, code), "{body}");
     }
+
     let answer = connection.post(PATH, &json(), &long);
     let problem: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
     assert_eq!(problem["position"], 1, "which of the ids it was");
@@ -110,12 +118,15 @@ fn an_oversized_batch_has_its_own_error_code() {
     let running = start();
     let answer = running.connect().post(PATH, &json(), &" ".repeat((1 << 20) + 1));
     assert_eq!((answer.status(), answer.problem_code().as_str()), (413, "body_too_large"));
+
     // Nothing is said of the length beforehand: it is counted.
     let mut connection = running.connect();
     let head = format!("POST {PATH} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n{}\r\n", json());
     connection.send(head);
+
     let chunk = format!("10000\r\n{}\r\n", " ".repeat(0x10000));
     (0..17).for_each(|_| connection.send(&chunk));
+
     let answer = connection.answer();
     assert_eq!((answer.status(), answer.problem_code().as_str()), (413, "body_too_large"));
     assert!(!running.world.calls().iter().any(|call| matches!(call, Call::Charge(_) | Call::Statuses(_))));
@@ -139,12 +150,15 @@ fn one_failed_lookup_fails_the_whole_batch() {
 fn over_quota_nothing_is_looked_up() {
     let running = start();
     *running.world.refusal.lock().unwrap() = Some(QuotaRefusal::OverQuota { retry_after_ms: 4_000 });
+
     let answer = running.connect().post(PATH, &json(), &ids(&["a", "b"]));
     assert_eq!((answer.status(), answer.problem_code().as_str()), (429, "over_quota"));
     assert_eq!(answer.header("retry-after"), Some("4"));
+
     let calls = running.world.calls();
     assert!(calls.contains(&Call::Charge(2)) && !calls.iter().any(|call| matches!(call, Call::Statuses(_))));
     assert!(!answer.body.contains("smaller"), "{}", answer.body);
+
     // Coming back would not help.
     let many: Vec<String> = (0..=AT_ONCE_MAX).map(|number| number.to_string()).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
@@ -157,11 +171,13 @@ fn over_quota_nothing_is_looked_up() {
 fn a_batch_requires_credentials_and_permission() {
     let running = start();
     let mut connection = running.connect();
+
     // The body is small, so the connection is kept: the second answer would not be where it is otherwise.
     for _ in 0..2 {
         let answer = connection.post(PATH, "Content-Type: application/json\r\n", &ids(&["a"]));
         assert_eq!((answer.status(), answer.problem_code().as_str()), (401, "unauthorized"));
     }
+
     *running.world.permission.lock().unwrap() = ConnectPermission::Denied;
     let answer = connection.post(PATH, &json(), &ids(&["a"]));
     assert_eq!((answer.status(), answer.problem_code().as_str()), (403, "not_authorized"));
@@ -176,6 +192,7 @@ fn a_batch_requires_post() {
         let answer = connection.ask(method, PATH, GOOD);
         assert_eq!((answer.status(), answer.header("allow")), (405, Some("POST, OPTIONS")), "{method}");
     }
+
     let answer = connection.ask("OPTIONS", PATH, "");
     assert_eq!((answer.status(), answer.header("allow")), (204, Some("POST, OPTIONS")));
     assert_eq!(running.world.calls(), []);

@@ -23,8 +23,10 @@ fn wait_for(world: &World, is_expected: impl Fn(&Call) -> bool) {
 fn status_after(is_management: bool, change: impl FnOnce(&World)) -> u16 {
     let running = start();
     *running.world.role.lock().unwrap() = Role::Operator;
+
     let held = running.runtime.block_on(running.world.held.write());
     let mut connection = if is_management { running.connect_admin() } else { running.connect() };
+
     if is_management {
         let body = r#"{"topic":"t","wait":true,"timeout_ms":600000}"#;
         let head = "POST /api/v1/clients/asleep/call HTTP/1.1\r\nHost: x\r\nContent-Type: application/json";
@@ -32,6 +34,7 @@ fn status_after(is_management: bool, change: impl FnOnce(&World)) -> u16 {
     } else {
         connection.send(request("asleep"));
     }
+
     wait_for(&running.world, |call| matches!(call, Call::Wait(..)));
     change(&running.world);
     drop(held);

@@ -43,6 +43,7 @@ fn params(name: &str) -> CertificateParams {
 fn start(client_certificate_optional: bool) -> Secured {
     let mut own = params("works");
     own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+
     let works = CertifiedIssuer::self_signed(own, KeyPair::generate().unwrap()).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
@@ -50,6 +51,7 @@ fn start(client_certificate_optional: bool) -> Secured {
     fs::write(path("cert.pem"), params("localhost").signed_by(&key, &works).unwrap().pem()).unwrap();
     fs::write(path("key.pem"), key.serialize_pem()).unwrap();
     fs::write(path("ca.pem"), works.pem()).unwrap();
+
     let files = CertificateFiles {
         cert_file: path("cert.pem"),
         key_file: path("key.pem"),
@@ -57,9 +59,11 @@ fn start(client_certificate_optional: bool) -> Secured {
         client_certificate_optional,
         ..CertificateFiles::default()
     };
+
     let tls = Arc::new(Certificates::load(vec![files]).unwrap());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let world = World::new();
+
     let https = loopback().map(|listen| (listen, Arc::clone(&tls)));
     let config =
         GatewayConfig { https, admin: loopback(), admin_tls: Some(tls), workers: 1, ..GatewayConfig::default() };
@@ -72,10 +76,12 @@ impl Secured {
     fn connect(&self, to: Option<SocketAddr>, device: Option<&str>) -> Asking {
         let mut roots = RootCertStore::empty();
         roots.add(self.works.der().clone()).unwrap();
+
         let builder = ClientConfig::builder_with_provider(rollcall_tls::crypto_provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots);
+
         let config = match device {
             None => builder.with_no_client_auth(),
             Some(name) => {
@@ -85,6 +91,7 @@ impl Secured {
                 builder.with_client_auth_cert(vec![certificate.der().clone()], key).unwrap()
             }
         };
+
         let session = ClientConnection::new(Arc::new(config), ServerName::try_from("localhost").unwrap()).unwrap();
         let socket = TcpStream::connect(to.unwrap()).unwrap();
         socket.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -99,21 +106,28 @@ fn a_certificate_alone_authenticates_a_device_as_its_common_name() {
     let mut device = secured.connect(https, Some("device-1"));
     let own = || "device-1".to_owned();
     assert_eq!(device.ask("GET", PATH, "").status(), 200);
+
     let expected = [Call::Device(own()), Call::MayConnect(Some(own())), Call::Charge(1), Call::Status("a".to_owned())];
     assert_eq!(secured.world.calls(), expected);
     assert_eq!(device.ask("GET", PATH, "").status(), 200);
     assert_eq!(secured.world.calls()[0], Call::MayConnect(Some(own())), "it is remembered for the connection");
+
     // As another client: the certificate may not be that one's.
     assert_eq!(device.ask("GET", &format!("{PATH}?client_id=other"), "").status(), 200);
+
     let calls = secured.world.calls();
     assert_eq!(calls[..2], [Call::Device("other".to_owned()), Call::MayConnect(Some("other".to_owned()))]);
+
     // Without a client id a message is that of the common name.
     assert_eq!(device.post("/topics/t", "", "x").status(), 200);
+
     let published = |call: &Call| matches!(call, Call::Publish(account, client, _) if account == "device-1" && client == "device-1");
     assert!(secured.world.calls().iter().any(published));
+
     // A change of access has it looked at anew.
     secured.world.access_version.fetch_add(1, Ordering::SeqCst);
     *secured.world.auth_error.lock().unwrap() = Some(AuthError::Rejected);
+
     let revoked = device.ask("GET", PATH, "");
     assert_eq!((revoked.status(), revoked.problem_code().as_str()), (401, "unauthorized"));
 }
@@ -128,6 +142,7 @@ fn a_password_takes_precedence_over_a_certificate_and_works_without_one() {
         assert!(secured.world.calls().contains(&Call::MayConnect(None)), "{device:?}");
     }
     assert_eq!(secured.connect(https, None).ask("GET", PATH, "").status(), 401);
+
     let wrong = secured.connect(https, Some("device-1")).ask("GET", PATH, "Authorization: Basic eDp5\r\n");
     assert_eq!(wrong.status(), 401, "who names a user is that user or nobody");
 }
@@ -137,9 +152,11 @@ fn the_admin_listener_uses_tls_without_requesting_client_certificates() {
     let secured = start(false);
     let admin = secured.gateway.addresses().admin;
     *secured.world.role.lock().unwrap() = rollcall_contracts::Role::Viewer;
+
     let mut operator = secured.connect(admin, None);
     assert_eq!(operator.ask("GET", "/healthz", "").body, "ok");
     assert_eq!(operator.ask("GET", "/api/v1/nodes", GOOD).status(), 200);
+
     let mut plain = Connection::open(admin.unwrap());
     plain.send("GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n");
     plain.read_to_end();

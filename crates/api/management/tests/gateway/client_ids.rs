@@ -17,6 +17,7 @@ fn encoded(id: &str) -> String {
             _ => text.push_str(&format!("%{byte:02X}")),
         }
     }
+
     text
 }
 
@@ -58,11 +59,13 @@ fn any_client_id_round_trips() {
         "client-id",
         &long,
     ];
+
     for id in ids {
         let mut forms = vec![encoded(id)];
         if id.len() < 20_000 {
             forms.extend([escaped(id, false), escaped(id, true)]);
         }
+
         for form in forms {
             let answer = connection.ask("GET", &format!("/client-id/{form}/status"), GOOD);
             assert_eq!(answer.status(), 200, "{id:?} as {form:.80}");
@@ -114,11 +117,13 @@ fn an_invalid_client_id_is_rejected_and_not_charged() {
         "%00",
         "a%00b",
     ];
+
     for segment in segments {
         let answer = connection.ask("GET", &format!("/client-id/{segment}/status"), GOOD);
         assert_eq!(answer.status(), 400, "{segment}");
         assert_eq!(answer.problem_code(), "bad_client_id");
     }
+
     let calls = running.world.calls();
     assert!(!calls.iter().any(|call| matches!(call, crate::fakes::Call::Charge(_) | crate::fakes::Call::Status(_))));
 }
@@ -140,12 +145,15 @@ fn the_target_may_have_65534_bytes_and_no_more() {
     let answer = running.connect().ask("GET", &format!("/client-id/{longest}/status"), GOOD);
     assert_eq!(answer.status(), 200);
     assert_eq!(running.world.looked_up(), [longest.as_str()]);
+
     for more in [1, 10_000, 200_000] {
         let id = "y".repeat(65_534 - around + more);
         let mut connection = running.connect();
+
         // The answer may come before all of it is taken.
         let request = format!("GET /client-id/{id}/status HTTP/1.1\r\nHost: x\r\n{GOOD}\r\n");
         connection.send(&request[..request.len().min(140_000)]);
+
         let status = connection.answer().status();
         assert!((400..500).contains(&status), "{more} more: {status}");
         assert_eq!(running.world.looked_up(), [""; 0]);

@@ -42,13 +42,16 @@ fn start_with(config: GatewayConfig) -> Secured {
     let key_file = folder.path().join("key.pem");
     fs::write(&cert_file, issued.cert.pem()).unwrap();
     fs::write(&key_file, issued.signing_key.serialize_pem()).unwrap();
+
     let files = CertificateFiles { cert_file, key_file, ..CertificateFiles::default() };
     let tls = Arc::new(Certificates::load(vec![files]).unwrap());
     let reloader = Reloader::default();
     tls.watch(&reloader);
+
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let world = World::new();
     *world.otherwise.lock().unwrap() = Ok(online());
+
     let https = loopback().map(|listen| (listen, tls));
     let config = GatewayConfig { https, workers: 1, ..config };
     let gateway = launch(config, &world, &runtime).unwrap();
@@ -58,6 +61,7 @@ fn start_with(config: GatewayConfig) -> Secured {
 fn client(secured: &Secured, version: &'static SupportedProtocolVersion, alpn: &[&[u8]]) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(secured.certificate.clone()).unwrap();
+
     let mut config = ClientConfig::builder_with_provider(rollcall_tls::crypto_provider())
         .with_protocol_versions(&[version])
         .unwrap()
@@ -84,6 +88,7 @@ fn tls_1_2_and_1_3_carry_http_1_1() {
             let session = ClientConnection::new(client(&secured, version, alpn), localhost()).unwrap();
             let socket = TcpStream::connect(address(&secured)).unwrap();
             socket.set_read_timeout(Some(DEADLINE)).unwrap();
+
             let mut connection = Connection::over(StreamOwned::new(session, socket));
             for _ in 0..2 {
                 let answer = connection.ask("GET", PATH, GOOD);
@@ -106,6 +111,7 @@ fn tls_carries_http_2() {
         let socket = tokio::net::TcpStream::connect(address).await.unwrap();
         let stream = tokio_rustls::TlsConnector::from(config).connect(localhost(), socket).await.unwrap();
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
+
         let (mut sender, connection) = h2::client::handshake(stream).await.unwrap();
         let asking = async {
             for (method, status, body) in [("GET", 200, r#"{"online":true}"#), ("HEAD", 200, ""), ("PUT", 405, "")] {
@@ -118,21 +124,25 @@ fn tls_carries_http_2() {
                 let (response, _) = sender.send_request(request, true).unwrap();
                 let response = response.await.unwrap();
                 assert_eq!(response.status(), status, "{method}");
+
                 let mut stream = response.into_body();
                 let mut received = Vec::new();
                 while let Some(chunk) = stream.data().await {
                     received.extend_from_slice(&chunk.unwrap());
                 }
+
                 if status == 200 {
                     assert_eq!(received, body.as_bytes(), "{method}");
                 }
             }
         };
+
         tokio::select! {
             () = asking => {}
             ended = connection => panic!("the connection ended: {ended:?}"),
         }
     };
+
     secured.runtime.block_on(async { tokio::time::timeout(DEADLINE, asking).await.unwrap() });
     assert_eq!(secured.world.looked_up(), ["a/b", "a/b"]);
 }
@@ -156,19 +166,23 @@ fn http_2_carries_a_stream_of_events() {
             let (response, _) = sender.send_request(request, true).unwrap();
             let response = response.await.unwrap();
             assert_eq!(response.status(), 200);
+
             let mut stream = response.into_body();
             let mut text = String::new();
+
             // More than the windows of stream and connection take at once.
             for number in 0..400 {
                 let names: Vec<String> = (0..10).map(|n| format!("{number}-{n}")).collect();
                 let transitions: Vec<_> = names.iter().map(|name| (name.as_str(), None)).collect();
                 world.feeds.apply(number % 3, &transitions);
             }
+
             let mut ended = false;
             while let Some(chunk) = stream.data().await {
                 let chunk = chunk.unwrap();
                 stream.flow_control().release_capacity(chunk.len()).unwrap();
                 text.push_str(std::str::from_utf8(&chunk).unwrap());
+
                 if !ended && text.matches("event: client_connected").count() == 4000 {
                     ended = true;
                     world.leaving.send_replace(true);
@@ -176,11 +190,13 @@ fn http_2_carries_a_stream_of_events() {
             }
             assert!(ended && text.contains("event: end\n"));
         };
+
         tokio::select! {
             () = asking => {}
             ended = connection => panic!("the connection ended: {ended:?}"),
         }
     };
+
     secured.runtime.block_on(async { tokio::time::timeout(DEADLINE, asking).await.unwrap() });
 }
 
@@ -192,6 +208,7 @@ fn a_changed_certificate_is_shown_without_a_restart() {
     fs::write(secured.folder.path().join("cert.pem"), issued.cert.pem()).unwrap();
     fs::write(secured.folder.path().join("key.pem"), issued.signing_key.serialize_pem()).unwrap();
     secured.reloader.refresh();
+
     let fresh = Secured { certificate: issued.cert.der().clone(), ..secured };
     let asked = Instant::now();
     loop {
@@ -199,9 +216,11 @@ fn a_changed_certificate_is_shown_without_a_restart() {
         let mut session = ClientConnection::new(config, localhost()).unwrap();
         let mut socket = TcpStream::connect(address(&fresh)).unwrap();
         socket.set_read_timeout(Some(DEADLINE)).unwrap();
+
         if session.complete_io(&mut socket).is_ok() {
             return;
         }
+
         assert!(asked.elapsed() < DEADLINE, "the new certificate is not shown");
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -214,6 +233,7 @@ fn sockets_that_start_no_handshake_do_not_block_a_query() {
         request_head_timeout: DEADLINE * 2,
         ..GatewayConfig::default()
     });
+
     let _silent: Vec<_> = (0..12).map(|_| TcpStream::connect(address(&secured)).unwrap()).collect();
     let session = ClientConnection::new(client(&secured, &rustls::version::TLS13, &[]), localhost()).unwrap();
     let socket = TcpStream::connect(address(&secured)).unwrap();
@@ -234,6 +254,7 @@ fn resetting_the_stream_of_a_device_call_frees_its_slot() {
             let request = request.header("authorization", "Basic dXNlcjA6c2VjcmV0MA==").body(()).unwrap();
             sender.send_request(request, true).unwrap()
         };
+
         let calls = async {
             assert_eq!(call("echo").0.await.unwrap().status(), 200);
             let (_response, mut silent) = call("silent");
@@ -241,6 +262,7 @@ fn resetting_the_stream_of_a_device_call_frees_its_slot() {
             silent.send_reset(h2::Reason::CANCEL);
             while call("echo").0.await.unwrap().status() != 200 {}
         };
+
         tokio::select! {
         () = calls => {}
         ended = connection => panic!("the connection ended: {ended:?}"),

@@ -13,6 +13,7 @@ fn a_keep_alive_change_has_an_exact_response_and_is_charged_once() {
     assert_eq!(answer.status_line, "HTTP/1.1 200 OK");
     assert_eq!(answer.body, r#"{"success": true, "keepalive": 120}"#);
     assert_eq!(answer.header("content-type"), Some("application/json"));
+
     let change = Call::KeepAlive("car/1".to_owned(), 120);
     let may = [Call::MayConnect(None), Call::MayConnect(Some("car/1".to_owned()))];
     let expected = [&[Call::CachedBasic, Call::Authenticate], &may[..], &[Call::Charge(1), change]].concat();
@@ -37,13 +38,16 @@ fn range_limits_and_common_parameters_are_accepted() {
 fn a_keep_alive_change_needs_connect_permission_or_the_operator_role() {
     let running = start();
     *running.world.forbidden_id.lock().unwrap() = Some("car/1");
+
     let mut connection = running.connect();
     for target in [PATH.to_owned(), format!("{PATH}&client_id=me")] {
         let answer = connection.post(&target, GOOD, "");
         assert_eq!((answer.status(), answer.problem_code().as_str()), (403, "not_authorized"), "{target}");
     }
+
     assert!(!running.world.calls().iter().any(|call| matches!(call, Call::Charge(_) | Call::KeepAlive(..))));
     assert_eq!(connection.post("/keep-alive?client-id=me&interval=60", GOOD, "").status(), 200);
+
     *running.world.role.lock().unwrap() = Role::Operator;
     assert_eq!(connection.post(PATH, GOOD, "").status(), 200);
 }
@@ -69,6 +73,7 @@ fn an_invalid_change_is_rejected_with_a_reason_and_not_charged() {
         ("?client-id=a%00&interval=60", 400, "bad_client_id", "U+0000"),
         ("?client-id=123456789012345678901&interval=60", 400, "bad_client_id", "too long"),
     ];
+
     for (query, status, code, says) in refused {
         let answer = connection.post(&format!("/keep-alive{query}"), GOOD, "");
         assert_eq!((answer.status(), answer.problem_code().as_str()), (status, code), "{query}");
@@ -90,6 +95,7 @@ fn broker_results_map_to_http_statuses() {
         (KeepAliveError::Unavailable { may_have_happened: false }, 503, "not_applied", Some(false)),
         (KeepAliveError::Unavailable { may_have_happened: true }, 503, "unconfirmed", Some(true)),
     ];
+
     for (error, status, code, may_have_happened) in refused {
         *running.world.changed.lock().unwrap() = Err(error);
         let answer = connection.post(PATH, GOOD, "");
@@ -98,6 +104,7 @@ fn broker_results_map_to_http_statuses() {
         assert_eq!((body["success"].as_bool(), body["may_have_happened"].as_bool()), (Some(false), may_have_happened));
         assert_eq!(answer.header("retry-after").is_some(), status == 503, "{code}");
     }
+
     let metrics = running.connect_admin().ask("GET", "/metrics", "").body;
     assert!(metrics.contains("rollcall_http_calls_total{call=\"keep_alive\",code=\"409\"}"));
 }
@@ -108,17 +115,21 @@ fn unauthorized_and_over_quota_requests_change_nothing() {
     let mut connection = running.connect();
     let answer = connection.post(PATH, "", "");
     assert_eq!((answer.status(), answer.problem_code().as_str()), (401, "unauthorized"));
+
     for method in ["GET", "HEAD", "PUT"] {
         let answer = connection.ask(method, PATH, GOOD);
         assert_eq!((answer.status(), answer.header("allow")), (405, Some("POST, OPTIONS")), "{method}");
     }
+
     *running.world.refusal.lock().unwrap() = Some(QuotaRefusal::OverQuota { retry_after_ms: 2_000 });
     let answer = connection.post(PATH, GOOD, "");
     assert_eq!((answer.status(), answer.problem_code().as_str()), (429, "over_quota"));
     assert_eq!(answer.header("retry-after"), Some("2"));
+
     *running.world.permission.lock().unwrap() = ConnectPermission::Denied;
     let answer = connection.post(&format!("{PATH}&client_id=me"), GOOD, "");
     assert_eq!((answer.status(), answer.problem_code().as_str()), (403, "not_authorized"));
+
     let calls = running.world.calls();
     assert!(calls.contains(&Call::MayConnect(Some("me".into()))));
     assert!(!calls.iter().any(|call| matches!(call, Call::KeepAlive(..))));

@@ -11,6 +11,7 @@ fn the_document_is_public_and_has_the_parameters_that_publishes_and_calls_accept
     let running = start();
     let document = parsed(&running.connect().ask("GET", "/openapi.json", "").body);
     assert_eq!(running.connect().ask("DELETE", "/openapi.json", "").status(), 405);
+
     for path in ["/topics/{topic}", "/clients/{id}/call"] {
         let target = format!("{}?unknown=1", path.replace(['{', '}'], ""));
         let error = parsed(&running.connect().post(&target, GOOD, "").body);

@@ -37,16 +37,21 @@ fn a_message_reaches_the_broker_with_its_body_as_payload() {
     let bytes: Vec<u8> = (0..=255).collect();
     connection.send(format!("POST /topics/home HTTP/1.1\r\nHost: x\r\nContent-Length: 256\r\n{GOOD}\r\n"));
     connection.send(&bytes);
+
     let answer = connection.answer();
     assert_eq!(answer.status_line, "HTTP/1.1 200 OK");
+
     let id = answer.header("x-message-id").unwrap();
     assert!(id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_digit() || (b'A'..=b'F').contains(&byte)), "{id}");
     assert_eq!((answer.body.as_str(), answer.header("content-length")), ("", Some("0")));
     assert_eq!((answer.header("content-type"), answer.header("cache-control")), (None, Some("no-store")));
     assert_eq!(answer.header("rollcall-matched"), Some("true"));
+
     let calls = running.world.calls();
+
     // The broker charges, as for every message.
     assert!(!calls.iter().any(|call| matches!(call, Call::Charge(_))), "{calls:?}");
+
     let Call::MayConnect(Some(client_id)) = &calls[2] else { panic!("{calls:?}") };
     assert_eq!(calls[3], Call::Publish("user0".to_owned(), client_id.clone(), bare("home", &bytes)));
 
@@ -74,6 +79,7 @@ fn parameters_map_to_mqtt_properties() {
                   &CorrelationData=SN%00%FF&ContentType=text/plain&PayloadFormatIndicator=1&MessageExpiryInterval=3600\
                   &UserProp.2.Key=k&UserProp.2.Value=second&UserProp.1.Key=k&UserProp.1.Value=first+one";
     assert_eq!(running.connect().post(target, GOOD, "x").status(), 200);
+
     let properties = MessageProperties {
         utf8_payload: true,
         expiry_s: Some(3600),
@@ -83,6 +89,7 @@ fn parameters_map_to_mqtt_properties() {
         user: [("k", "first one"), ("k", "second")].map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
     };
     let message = Message { qos: QoS::ExactlyOnce, retain: true, properties, ..bare("a/b", b"x") };
+
     // The account is that of the credentials, whatever the query says.
     assert_eq!(published(&running), [("user0".to_owned(), "curl001".to_owned(), message)]);
 }
@@ -104,6 +111,7 @@ fn a_topic_is_one_segment_decoded_exactly_once() {
         assert_eq!(connection.post(&format!("/topics/{segment}"), GOOD, "").status(), 200, "{segment}");
         assert_eq!(published(&running)[0].2.topic, topic);
     }
+
     assert_eq!(connection.post("/topics/a/b", GOOD, "").problem_code(), "not_found", "a raw slash is another path");
     assert_eq!(connection.post("/topics", GOOD, "").problem_code(), "not_found");
 }
@@ -134,12 +142,14 @@ fn an_invalid_publish_is_rejected_with_a_reason_and_not_delivered() {
         ("/topics/t?retain=true", 400, "bad_parameter", "retained"),
         ("/topics/t?qos=1&qos=2", 400, "bad_parameter", "several"),
     ];
+
     for (target, status, code, says) in refused {
         let answer = connection.post(target, GOOD, "x");
         assert_eq!((answer.status(), answer.problem_code().as_str()), (status, code), "{target}");
         assert!(answer.body.contains(says), "{target}: {}", answer.body);
     }
     assert!(running.world.calls().iter().all(|call| matches!(call, Call::CachedBasic | Call::Authenticate)));
+
     let metrics = running.connect_admin().ask("GET", "/metrics", "").body;
     for kind in ["topic_bytes_max", "topic_levels_max"] {
         assert!(metrics.contains(&format!("rollcall_quota_limited_total{{kind=\"{kind}\"}}")), "{kind}");
@@ -153,13 +163,16 @@ fn a_payload_over_the_limit_is_413_and_one_at_the_limit_is_taken() {
     let at = "x".repeat(100_000);
     assert_eq!(running.connect().post("/topics/t", GOOD, &at).status(), 200);
     assert_eq!(published(&running)[0].2.payload.len(), 100_000);
+
     let answer = running.connect().post("/topics/t", GOOD, &format!("{at}x"));
     assert_eq!((answer.status(), answer.problem_code().as_str()), (413, "body_too_large"));
+
     let mut connection = running.connect();
     connection.send(format!("POST /topics/t HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n{GOOD}\r\n"));
     connection.send(format!("{:x}\r\n{at}\r\n{:x}\r\n{at}\r\n", at.len(), at.len()));
     assert_eq!(connection.answer().status(), 413);
     assert!(published(&running).is_empty());
+
     let metrics = running.connect_admin().ask("GET", "/metrics", "").body;
     assert!(metrics.contains("rollcall_quota_limited_total{kind=\"payload_bytes_max\"}"));
 }
@@ -180,13 +193,17 @@ fn permission_is_checked_before_the_body_is_read() {
     let answer = running.connect().post("/topics/t", "", "x");
     assert_eq!((answer.status(), answer.problem_code().as_str()), (401, "unauthorized"));
     assert_eq!(answer.header("www-authenticate"), Some(r#"Basic realm="rollcall", charset="UTF-8""#));
+
     *running.world.auth_error.lock().unwrap() = Some(AuthError::TooManyFailures { retry_after_s: 3 });
     let answer = running.connect().post("/topics/t", GOOD, "x");
     assert_eq!((answer.status(), answer.problem_code().as_str()), (429, "too_many_auth_failures"));
+
     *running.world.auth_error.lock().unwrap() = None;
     *running.world.permission.lock().unwrap() = ConnectPermission::Denied;
+
     let answer = running.connect().post("/topics/t?client_id=me", GOOD, "x");
     assert_eq!((answer.status(), answer.problem_code().as_str()), (403, "not_authorized"));
+
     let calls = running.world.calls();
     assert!(calls.contains(&Call::MayConnect(Some("me".into()))), "as a CONNECT of that client");
     assert!(!calls.iter().any(|call| matches!(call, Call::Publish(..))));
@@ -206,10 +223,12 @@ fn broker_errors_map_to_statuses_and_indicate_an_unknown_outcome() {
         (PublishError::Unavailable { may_have_happened: false }, 503, "not_applied", Some(false)),
         (PublishError::Unavailable { may_have_happened: true }, 503, "unconfirmed", Some(true)),
     ];
+
     for (error, status, code, may_have_happened) in refused {
         *running.world.published.lock().unwrap() = Err(error);
         let answer = connection.post("/topics/t", GOOD, "x");
         assert_eq!((answer.status(), answer.problem_code().as_str()), (status, code));
+
         let body: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
         assert_eq!(body["may_have_happened"].as_bool(), may_have_happened, "{code}");
         assert_eq!(answer.header("x-message-id"), None);
@@ -226,6 +245,7 @@ fn only_post_publishes() {
         let answer = connection.ask(method, "/topics/t", GOOD);
         assert_eq!((answer.status(), answer.header("allow")), (405, Some("POST, OPTIONS")), "{method}");
     }
+
     let answer = connection.ask("OPTIONS", "/topics/t", "");
     assert_eq!((answer.status(), answer.header("allow")), (204, Some("POST, OPTIONS")));
     assert!(running.world.calls().is_empty());
@@ -241,8 +261,10 @@ fn a_publisher_without_a_client_id_is_identified_by_connection_and_checked_per_r
             assert_eq!(connection.post("/topics/t", GOOD, "").status(), 200);
         }
     }
+
     let calls = running.world.calls();
     assert_eq!(calls.iter().filter(|call| matches!(call, Call::MayConnect(_))).count(), 4);
+
     let ids = calls.into_iter().filter_map(|call| match call {
         Call::Publish(_, client_id, _) => Some(client_id),
         _ => None,
@@ -268,9 +290,11 @@ fn messages_of_one_connection_are_dispatched_sequentially() {
     let running = start();
     let mut connection = running.connect();
     let held = running.runtime.block_on(running.world.held.write());
+
     for n in 0..3 {
         connection.send(format!("POST /topics/t HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n{GOOD}\r\n{n}"));
     }
+
     let mut seen = Vec::new();
     let began = std::time::Instant::now();
     while seen.is_empty() {
@@ -279,10 +303,12 @@ fn messages_of_one_connection_are_dispatched_sequentially() {
         std::thread::yield_now();
     }
     assert_eq!(seen.len(), 1, "the next waits for the answer to the first");
+
     drop(held);
     for _ in 0..3 {
         assert_eq!(connection.answer().status(), 200);
     }
+
     seen.extend(published(&running));
     let payloads: Vec<_> = seen.into_iter().map(|(_, _, message)| message.payload).collect();
     assert_eq!(payloads, [b"0", b"1", b"2"]);

@@ -90,6 +90,7 @@ impl<S: Read + Write> Connection<S> {
             }
             assert!(self.read_more(), "the connection ended before an answer: {:?}", self.unread);
         };
+
         let head = String::from_utf8(self.unread.drain(..end).collect()).unwrap();
         let mut lines = head.split("\r\n");
         let status_line = lines.next().unwrap().to_owned();
@@ -105,8 +106,10 @@ impl<S: Read + Write> Connection<S> {
         while self.unread.len() < length + 2 {
             assert!(self.read_more(), "the connection ended within a chunk");
         }
+
         let chunk = self.unread.drain(..length).collect();
         assert_eq!(self.unread.drain(..2).collect::<Vec<_>>(), b"\r\n");
+
         (length > 0).then(|| String::from_utf8(chunk).unwrap())
     }
 
@@ -172,11 +175,13 @@ impl Answer {
     pub(crate) fn problem_code(&self) -> String {
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{self:?}");
         assert_eq!(self.header("cache-control"), Some("no-store"));
+
         let body: serde_json::Value = serde_json::from_str(&self.body).unwrap();
         assert_eq!(body["type"], "about:blank");
         assert_eq!(body["status"], self.status());
         assert!(self.status_line.ends_with(body["title"].as_str().unwrap()), "{self:?}");
         assert!(!body["detail"].as_str().unwrap().is_empty());
+
         body["code"].as_str().unwrap().to_owned()
     }
 }

@@ -9,6 +9,7 @@ const PATH: &str = "/client-id/VIN0000001/status";
 fn queries_require_valid_credentials() {
     let running = start();
     *running.world.otherwise.lock().unwrap() = Ok(online());
+
     let mut connection = running.connect();
     let wrong = [
         String::new(),
@@ -21,6 +22,7 @@ fn queries_require_valid_credentials() {
         "Authorization: Bearer dXNlcjA6c2VjcmV0MA==\r\n".into(),
         "Authorization: \r\n".into(),
     ];
+
     for headers in wrong {
         for path in [PATH, "/client-id//status"] {
             let answer = connection.ask("GET", path, &headers);
@@ -52,6 +54,7 @@ fn over_quota_there_is_no_look_up() {
         assert_eq!(answer.header("retry-after"), Some(header));
     }
     assert_eq!(running.world.looked_up(), [""; 0]);
+
     *running.world.refusal.lock().unwrap() = None;
     assert_eq!(connection.ask("GET", PATH, GOOD).status(), 200);
 }
@@ -78,12 +81,14 @@ fn an_unknown_status_returns_503_and_never_offline() {
             assert!(!answer.body.contains("online"));
         }
     };
+
     for (error, code) in
         [(StatusError::NoQuorum, "no_quorum"), (StatusError::Busy, "busy"), (StatusError::NotReady, "not_ready")]
     {
         *running.world.otherwise.lock().unwrap() = Err(error);
         check(code);
     }
+
     *running.world.refusal.lock().unwrap() = Some(QuotaRefusal::NoGrant);
     check("no_quota_grant");
 }

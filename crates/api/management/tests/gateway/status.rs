@@ -8,11 +8,13 @@ const PATH: &str = "/client-id/VIN0000001/status";
 fn an_online_client_is_answered_with_exactly_these_bytes_and_headers() {
     let running = start();
     *running.world.otherwise.lock().unwrap() = Ok(online());
+
     let mut connection = running.connect();
     for method in ["GET", "POST"] {
         let answer = connection.ask(method, PATH, GOOD);
         assert_eq!(answer.status_line, "HTTP/1.1 200 OK");
         assert_eq!(answer.body, r#"{"online":true}"#);
+
         let expected = [
             ("cache-control", "no-store"),
             ("content-length", "15"),
@@ -31,6 +33,7 @@ fn a_client_never_seen_is_offline_without_epoch_or_node() {
     let running = start();
     let answer = running.connect().ask("GET", PATH, GOOD);
     assert_eq!((answer.status(), answer.body.as_str()), (200, r#"{"online":false}"#));
+
     let expected = [
         ("cache-control", "no-store"),
         ("content-length", "16"),
@@ -56,8 +59,10 @@ fn a_query_is_authenticated_then_permitted_then_charged_then_looked_up() {
     let running = start();
     let mut connection = running.connect();
     connection.ask("GET", PATH, GOOD);
+
     let rest = [Call::MayConnect(None), Call::Charge(1), Call::Status("VIN0000001".into())];
     assert_eq!(running.world.calls(), [&[Call::CachedBasic, Call::Authenticate], &rest[..]].concat());
+
     // Known now: the credentials are not verified again.
     connection.ask("POST", PATH, GOOD);
     assert_eq!(running.world.calls(), [&[Call::CachedBasic], &rest[..]].concat());
@@ -67,16 +72,20 @@ fn a_query_is_authenticated_then_permitted_then_charged_then_looked_up() {
 fn head_is_a_query_without_the_body() {
     let running = start();
     *running.world.otherwise.lock().unwrap() = Ok(online());
+
     let mut connection = running.connect();
     let get = connection.ask("GET", PATH, GOOD);
     running.world.calls();
+
     let head = connection.ask("HEAD", PATH, GOOD);
     assert_eq!(head.status(), 200);
     assert_eq!(head.headers(), get.headers());
     assert_eq!(running.world.looked_up(), ["VIN0000001"]);
+
     let unauthorized = connection.ask("HEAD", PATH, "");
     assert_eq!(unauthorized.status(), 401);
     assert!(unauthorized.header("www-authenticate").is_some());
+
     // Had a body followed, this answer would not be where it is.
     assert_eq!(connection.ask("GET", PATH, GOOD).body, r#"{"online":true}"#);
 }
@@ -127,6 +136,7 @@ fn an_unknown_path_returns_the_valid_paths() {
         "/readyz",
         "/metrics",
     ];
+
     for path in paths {
         let answer = connection.ask("GET", path, GOOD);
         assert_eq!(answer.status(), 404, "{path}");
@@ -162,6 +172,7 @@ fn the_parameter_client_id_is_checked_as_a_connect_of_that_id() {
         assert!(calls.contains(&Call::MayConnect(expected.map(str::to_owned))), "{query}: {calls:?}");
         assert!(calls.contains(&Call::Status("VIN0000001".into())));
     }
+
     for query in
         ["?client_id", "?client_id=", "?client_id=%", "?client_id=%ff", "?client_id=%00", "?client_id=a&client_id=b"]
     {

@@ -34,15 +34,18 @@ impl Input {
     pub fn add_file(&mut self, file: &str, text: &str, store: SecretStore<'_>) -> Result<(), Vec<String>> {
         let read::ParsedFile { sections, entries, mut errors } = read::parse(text, store);
         let file: Rc<str> = file.into();
+
         if sections.is_empty() && errors.is_empty() {
             errors.push((1, "the file has no section; `rollcall export` writes an example".to_owned()));
         }
+
         for (line, section) in sections {
             self.origins.entry((section.clone(), None)).or_insert_with(|| {
                 self.manifest.sections.push(section);
                 (Rc::clone(&file), Origin { line, ..Origin::default() })
             });
         }
+
         for (mut entry, origin) in entries {
             let line = origin.line;
             let label = label(&entry.section, &entry.name);
@@ -51,12 +54,15 @@ impl Input {
             {
                 errors.push((line_of(&origin, PASSWORD), format!("{label}: {PASSWORD}: {problem}")));
             }
+
             let key = (entry.section.clone(), Some(entry.name.clone()));
             if let Some((other, first)) = self.origins.insert(key, (Rc::clone(&file), origin)) {
                 errors.push((line, format!("{label} is also defined at {other}:{}", first.line)));
             }
+
             self.manifest.entries.push(entry);
         }
+
         errors.sort();
         let errors: Vec<_> = errors.into_iter().map(|(line, problem)| format!("{file}:{line}: {problem}")).collect();
         if errors.is_empty() { Ok(()) } else { Err(errors) }
@@ -89,6 +95,7 @@ impl Input {
             }
             user.references.push(PASSWORD.to_owned());
         }
+
         Ok(rows.into_values().map(|(line, _)| line).collect())
     }
 
@@ -103,6 +110,7 @@ impl Input {
                 warnings.push(format!("{file}:{}: {label}: {path}: the value {problem}", line_of(origin, path)));
             }
         }
+
         warnings
     }
 
@@ -122,17 +130,21 @@ impl Input {
     pub fn masked_message(&self, finding: &ManifestFinding) -> String {
         let ManifestFinding { section, field, .. } = finding;
         let mut message = finding.message.clone();
+
         // A plan never sees a password, and masking a word of its message would reveal one.
         let secrets =
             self.origin_of(finding).filter(|_| section != USERS).into_iter().flat_map(|(_, origin)| &origin.secrets);
+
         // A finding about a policy can quote any of its fields.
         let mut secrets: Vec<_> = secrets.filter(|(path, _)| section == POLICIES || is_within(path, field)).collect();
+
         // One item of a list may contain another.
         secrets.sort_by_key(|(_, secret)| std::cmp::Reverse(secret.len()));
         for (path, secret) in secrets.into_iter().filter(|(_, secret)| secret.len() >= MASKED_BYTES_MIN) {
             let mask = if path.ends_with(']') { format!("(secret: {path})") } else { "(secret)".to_owned() };
             message = message.replace(&format!("{secret:?}"), secret).replace(secret, &mask);
         }
+
         message
     }
 

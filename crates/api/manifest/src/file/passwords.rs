@@ -20,8 +20,10 @@ pub(super) fn parse(text: &str, has_padded_names: bool) -> Result<BTreeMap<Strin
     let column = |key: &str| table.header.iter().position(|title| column_key(title) == key);
     let (name, password) = NAME_COLUMNS.iter().find_map(|key| column(key)).zip(column("password")).ok_or(NO_HEADER)?;
     table.exact_column = Some(password);
+
     // Quoted padding is ambiguous only if a user of the manifest has such spaces in its name.
     table.key_column = has_padded_names.then_some(name);
+
     let mut passwords = BTreeMap::new();
     for row in table.rows() {
         let (line, cells) = row?;
@@ -30,5 +32,6 @@ pub(super) fn parse(text: &str, has_padded_names: bool) -> Result<BTreeMap<Strin
             return Err(format!("line {line}: this user is also on line {first}"));
         }
     }
+
     Ok(passwords)
 }

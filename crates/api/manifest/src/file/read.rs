@@ -49,6 +49,7 @@ pub(super) fn parse(text: &str, store: SecretStore<'_>) -> ParsedFile {
             parser.file.errors.push((line, format!("invalid TOML: {}", error.message())));
         }
     }
+
     parser.file.entries.sort_by_key(|(_, origin)| origin.line);
     parser.file
 }
@@ -81,6 +82,7 @@ impl Parser<'_> {
         if !value.get_ref().is_table() {
             return self.file.errors.push((line, format!("{section}: expected an entry such as [{section}.NAME]")));
         }
+
         let mut origin = Origin { line, ..Origin::default() };
         let mut fields = object(self.value("", value, &mut origin));
         let name = match (key, fields.remove("name")) {
@@ -88,6 +90,7 @@ impl Parser<'_> {
             (key, Some(Value::String(name))) if key.is_none_or(|key| key == name) => name,
             _ => return self.file.errors.push((line, format!("{section}: an entry needs exactly one name"))),
         };
+
         let references = origin.secrets.iter().map(|(path, _)| path.clone()).collect();
         self.file.entries.push((ManifestEntry { section: section.to_owned(), name, fields, references }, origin));
     }
@@ -96,8 +99,10 @@ impl Parser<'_> {
     fn value(&mut self, path: &str, value: &Spanned<DeValue<'_>>, origin: &mut Origin) -> Value {
         let line = self.line_at(value.span().start);
         origin.fields.push((path.to_owned(), line));
+
         let number = |parsed: Option<Number>| parsed.map(Value::Number).ok_or("the number is out of range".to_owned());
         self.depth += 1;
+
         let converted = match value.get_ref() {
             _ if self.depth > DEPTH_MAX => Err(format!("nested more than {DEPTH_MAX} levels deep")),
             DeValue::String(text) => Ok(Value::from(text.as_ref())),
@@ -108,6 +113,7 @@ impl Parser<'_> {
             DeValue::Array(items) => self.array(path, items, origin),
             DeValue::Table(table) => self.table(path, table, origin),
         };
+
         self.depth -= 1;
         converted.unwrap_or_else(|problem| {
             self.file.errors.push((line, format!("{path}: {problem}")));
@@ -131,6 +137,7 @@ impl Parser<'_> {
                 value => values.push(value),
             }
         }
+
         Ok(Value::Array(values))
     }
 
@@ -141,9 +148,11 @@ impl Parser<'_> {
             let name = name.get_ref();
             fields.insert(name.to_string(), self.value(&format!("{path}{separator}{name}"), value, origin));
         }
+
         if !references::is_reference(path, &fields) {
             return Ok(Value::Object(fields));
         }
+
         let value = references::resolve(fields, self.store)?;
         origin.secrets.extend(value.as_str().map(|text| (path.to_owned(), text.to_owned())));
         Ok(value)

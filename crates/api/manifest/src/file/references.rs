@@ -28,6 +28,7 @@ pub(super) fn is_reference(path: &str, table: &Fields) -> bool {
 pub(super) fn resolve(mut reference: Fields, store: SecretStore<'_>) -> Result<Value, String> {
     const SYNTAX: &str =
         "expected { from_env = \"NAME\" } or { from_file = \"PATH\" }, optionally with or_stored = true";
+
     let or_stored = reference.remove(OR_STORED).map_or(Some(false), |value| value.as_bool()).ok_or(SYNTAX)?;
     let only = reference.iter().next().filter(|_| reference.len() == 1);
     let (source, subject) = match only.map(|(key, value)| (key.as_str(), value.as_str())) {
@@ -35,6 +36,7 @@ pub(super) fn resolve(mut reference: Fields, store: SecretStore<'_>) -> Result<V
         Some((FROM_FILE, Some(path))) => (SecretSource::File(path), format!("the file {path}")),
         _ => return Err(SYNTAX.to_owned()),
     };
+
     match store(source).map_err(|cause| format!("cannot read {subject}: {cause}"))?.as_deref().map(parse_secret) {
         // CI systems pass an undefined secret as an empty variable.
         Some(text) if text.is_empty() => Err(format!("{subject} is empty")),

@@ -59,5 +59,6 @@ fn pack(changes: impl Iterator<Item = (Condition, ResourceChange)>) -> Vec<Resou
             }
         }
     }
+
     batches
 }

@@ -46,6 +46,7 @@ impl Plan {
             let problem = format!("unknown section; expected one of: {}", known.join(", "));
             report.errors.push(finding(unknown, "", "", problem));
         }
+
         let stored = if snapshot.policies == [Policy::default_policy()] { 0 } else { snapshot.policies.len() };
         let section = Section::new(given, POLICIES, stored, &mut report);
         let policies = policies::plan(snapshot, &section, &mut report);
@@ -53,6 +54,7 @@ impl Plan {
         let section = Section::new(given, USERS, snapshot.users.len(), &mut report);
         users::plan(snapshot, &section, given.without_passwords, &mut report);
         precedence::warn(given, &planned.result, &mut report);
+
         let (batches, sink_removal) = batches::split(&snapshot.resources, &planned);
         let policies = policies.map(|list| (Condition::Tagged(vec![snapshot.policies_tag]), list));
         Plan { report, policies, batches, sink_removal, compared_secrets: planned.compared_secrets }

@@ -26,18 +26,22 @@ pub(super) fn plan(snapshot: &Snapshot, section: &Section<'_>, report: &mut Mani
     if !section.is_present || given.len() < section.entries.len() {
         return None;
     }
+
     let list = if section.prune { given } else { merge(given, &snapshot.policies, section) };
     if let Some(error) = over_limit(POLICIES, list.len(), POLICIES_MAX_FORMAT_7) {
         report.errors.push(error);
         return None;
     }
+
     warn_of_unlisted_default(&list, section, report);
     if list == snapshot.policies {
         return None;
     }
+
     if json!(list).to_string().len() > LIST_BYTES_MAX {
         report.errors.push(finding(POLICIES, "", "", format!("the list is larger than {LIST_BYTES_MAX} bytes")));
     }
+
     describe(snapshot, &list, section, report);
     Some(list)
 }
@@ -55,8 +59,10 @@ fn validate(entry: &ManifestEntry, stored: &[Policy]) -> Result<Policy, InvalidR
             PolicyError::PatternLength => field_with(entry, ""),
             _ => String::new(),
         };
+
         InvalidResource::new(field, error)
     })?;
+
     match policy.pattern_with_mosquitto_variable().filter(|_| !stored.contains(&policy)) {
         Some(pattern) => Err(InvalidResource::new(field_with(entry, pattern), MOSQUITTO_VARIABLE_HINT)),
         None => Ok(policy),
@@ -98,10 +104,12 @@ fn describe(snapshot: &Snapshot, list: &[Policy], section: &Section<'_>, report:
             }
             Side::public(&fields)
         };
+
         let references = references.get(&policy.name).copied().unwrap_or_default();
         let before = old.map(|old| side(&snapshot.policies, old));
         report.changes.extend(diff(target(policy), before, side(list, index), references));
     }
+
     report.changes.extend(snapshot.policies.iter().filter(|one| section.prunes(&one.name)).map(target).map(deletion));
 }
 
@@ -117,5 +125,6 @@ fn longest_increasing(values: impl Iterator<Item = usize>) -> BTreeSet<usize> {
             None => tails.push(value),
         }
     }
+
     std::iter::successors(tails.last().copied(), |value| previous.get(value).copied()).collect()
 }

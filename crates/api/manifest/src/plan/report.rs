@@ -76,6 +76,7 @@ pub(super) fn diff(
         Some(_) => ChangeAction::Update,
         None => ChangeAction::Create,
     };
+
     let before = before.unwrap_or_default();
     let paths: BTreeSet<_> = before.shown.keys().chain(after.shown.keys()).collect();
     let fields = paths.into_iter().filter(|path| before.compared.get(*path) != after.compared.get(*path)).map(|path| {
@@ -83,6 +84,7 @@ pub(super) fn diff(
         let [before, after] = [&before, &after].map(|side| side.show(path, is_reference));
         FieldChange { field: dotted_key(path), before, after }
     });
+
     Some(ManifestChange { target, action: action.into(), fields: fields.collect() })
 }
 

@@ -51,10 +51,12 @@ pub(super) fn plan(snapshot: &Snapshot, given: &GivenManifest, report: &mut Mani
                 planner.invalid.insert(ResourceKey::new(kind.path, &entry.name));
             }
         }
+
         for (name, stored) in lasting.filter(|(name, _)| section.prunes(name)) {
             planner.delete(ResourceKey::new(kind.path, name), stored.tag);
         }
     }
+
     planner.delete_blocking_mutes();
     planner.check_references();
     planner.check_limits();
@@ -74,24 +76,29 @@ impl<'a> Planner<'a> {
         let previous = stored.clone().unwrap_or_default();
         let mut fields = secrets::resolve(kind, entry, &previous)?;
         snapshot.complete(kind, name, &mut fields, previous);
+
         let content = self.validate(kind, name, fields).map_err(|error| vec![error])?;
         if stored.is_none() && end_of(kind.path, &content).is_some_and(|end| end <= snapshot.now_ms) {
             self.report.warnings.push(finding(kind.path, name, "expires_at", "skipped, because it has expired"));
             return Ok(());
         }
+
         self.valid.insert(key.clone(), entry);
+
         let side = |fields: &Fields| Side::new(fields, &exported_fields(snapshot, kind, name, fields));
         let before = stored.as_ref().map(side);
         let has_secrets = before.as_ref().is_some_and(Side::has_secrets);
         let target = target(kind.path, name, snapshot.resources.get(&key).map(|stored| stored.tag));
         let change = diff(target, before, side(&parse_body(&content.body)), &entry.references);
         self.planned.compared_secrets.extend(has_secrets.then(|| (key.clone(), change.is_some())));
+
         if let Some(change) = change {
             self.report.changes.push(change);
             let put = ResourcePut { key, content, count_max: kind.count_max };
             self.planned.result.apply(ResourceChange::Put(put.clone()), ClusterTime(0));
             self.planned.puts.push(put);
         }
+
         Ok(())
     }
 
@@ -105,6 +112,7 @@ impl<'a> Planner<'a> {
         } else {
             return Ok(content);
         };
+
         Err(InvalidResource::new("", problem))
     }
 
@@ -135,6 +143,7 @@ impl<'a> Planner<'a> {
                     true => "--prune would delete",
                     false => "is neither in the file nor in the cluster",
                 };
+
                 self.report.errors.push(match self.valid.get(&key) {
                     Some(entry) => {
                         let problem = format!("uses {}.{}, which {cause}", used.kind, used.name);

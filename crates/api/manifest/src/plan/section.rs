@@ -26,11 +26,13 @@ impl<'m> Section<'m> {
                 false => report.errors.push(finding(name, &entry.name, "", "the name occurs more than once")),
             }
         }
+
         let is_present = !entries.is_empty() || given.manifest.sections.iter().any(|section| section == name);
         let is_chosen = given.prune_sections.as_ref().map(|chosen| chosen.iter().any(|section| section == name));
         if given.prune && is_chosen.is_none() && !is_present && stored > 0 {
             report_missing(given, name, stored, report);
         }
+
         let prune = given.prune && is_chosen.unwrap_or(is_present);
         Section { entries, names, is_present: is_present || prune, prune }
     }
@@ -54,6 +56,7 @@ fn report_missing(given: &GivenManifest, name: &str, stored: usize, report: &mut
         POLICIES => format!("`{name} = []` as the first line"),
         _ => format!("an empty [{name}]"),
     };
+
     let listed: Vec<_> = sections().filter(|known| given.manifest.sections.iter().any(|one| one == known)).collect();
     let message = format!(
         "the cluster has {stored}, but the file has no such section; to delete them, add {empty}; to keep them, use \

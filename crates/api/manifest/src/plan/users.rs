@@ -35,36 +35,45 @@ pub(super) fn plan(snapshot: &Snapshot, section: &Section<'_>, without_passwords
                 continue;
             }
         };
+
         has_admin |= role == Role::Admin;
         if stored.is_none() && !entry.references.iter().any(|path| path == PASSWORD) {
             lacking.push((entry.name.as_str(), role));
         }
+
         let side = |role: Role| Side::public(&object(json!({ ROLE: role })));
         let (before, tag) = stored.unzip();
         if before != Some(role) {
             report.changes.extend(diff(target(USERS, &entry.name, tag), before.map(side), side(role), &[]));
         }
     }
+
     for (name, (role, tag)) in &snapshot.users {
         let is_admin = *role == Role::Admin;
         let is_pruned = section.prunes(name);
         report.administrators.extend(is_admin.then(|| name.clone()));
+
         if section.lists(name) {
             continue;
         }
+
         has_admin |= is_admin && !is_pruned;
+
         // Administrators are deleted after the new users are stored.
         count += usize::from(is_admin || !is_pruned);
+
         if is_pruned && report.caller.as_ref() == Some(name) {
             report.warnings.push(finding(USERS, name, "", "not pruned, because this command runs as that user"));
         } else if is_pruned {
             report.changes.push(deletion(target(USERS, name, Some(*tag))));
         }
     }
+
     if let Some(last) = report.administrators.first().filter(|_| !has_admin) {
         let problem = "the last administrator cannot be deleted or demoted; list a user with role = \"admin\"";
         report.errors.push(finding(USERS, last, "", problem));
     }
+
     report.errors.extend(over_limit(USERS, count, USERS_MAX_FORMAT_7));
     report_missing_passwords(&lacking, without_passwords, report);
 }
@@ -81,10 +90,12 @@ fn validate(entry: &ManifestEntry) -> Result<Role, InvalidResource> {
 /// One finding covers all users, because an export has no password at all.
 fn report_missing_passwords(users: &[(&str, Role)], is_allowed: bool, report: &mut ManifestPlan) {
     const ADVICE: &str = "add password = { from_env = \"NAME\" }, or give a CSV file with --passwords";
+
     let (admins, others): (Vec<_>, Vec<_>) = users.iter().copied().partition(|(_, role)| *role == Role::Admin);
     for (name, _) in admins {
         report.errors.push(finding(USERS, name, "", format!("a new administrator needs a password; {ADVICE}")));
     }
+
     let Some(((first, _), rest)) = others.split_first() else { return };
     let subject = if rest.is_empty() { "this new user".to_owned() } else { format!("{} new users", others.len()) };
     if is_allowed {

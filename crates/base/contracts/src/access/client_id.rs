@@ -77,6 +77,7 @@ mod tests {
                 created_at_ms: 0,
             })
         };
+
         let user = Account::new("ada", Role::Client);
         let device = Account { device_properties: Some([].into()), ..user.clone() };
         for (account, identity, holder, expected) in [

@@ -29,6 +29,7 @@ impl PolicyImpact {
         self.clients_losing_connect += other.clients_losing_connect;
         self.clients_losing_publish += other.clients_losing_publish;
         self.subscriptions_suspended += other.subscriptions_suspended;
+
         self.subscriptions_removed += other.subscriptions_removed;
         self.subscriptions_resumed += other.subscriptions_resumed;
         self.examples.extend(other.examples);

@@ -44,6 +44,7 @@ impl AlertEvent<'_> {
             AlertSubject::Device(_) => None,
             AlertSubject::Fleet(reading) => Some(reading),
         };
+
         let fields = Fields {
             event: EventKind::of_alert(&self.change).name(),
             alert_id: alert.id.to_string(),
@@ -63,6 +64,7 @@ impl AlertEvent<'_> {
             index: self.entry.position.index.0,
             ordinal: self.entry.position.ordinal,
         };
+
         // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
@@ -110,6 +112,7 @@ mod tests {
             since_ms: 10,
             muted: false,
         };
+
         let entry = FeedEntry {
             position: FeedPosition { index: LogIndex(5), ordinal: 1 },
             at: ClusterTime(30),
@@ -120,6 +123,7 @@ mod tests {
             facts: None,
         };
         assert!(ClientEvent::from_entry(PartitionId(3), &entry, None).is_none());
+
         FeedEvent::from_entry(PartitionId(3), &entry, None).unwrap().to_json()
     }
 

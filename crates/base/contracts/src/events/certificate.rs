@@ -63,6 +63,7 @@ impl CertificateEvent<'_> {
             state: self.device.state.name(),
             timestamp: at_ms,
         };
+
         // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }

@@ -70,6 +70,7 @@ impl<'a> ClientEvent<'a> {
             online: self.is_online_after(),
             synthetic: self.disconnect_reason == Some(DisconnectReason::NodeLost),
         };
+
         // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
@@ -134,6 +135,7 @@ mod tests {
             protocol: Protocol::V311,
             clean_start: true,
         };
+
         let ended = matches!(transition, Transition::Disconnected(_));
         FeedEntry {
             position: FeedPosition { index: LogIndex(70_000), ordinal: 2 },
@@ -161,6 +163,7 @@ mod tests {
             r#""index":70000,"ordinal":2,"online":true,"synthetic":false}"#,
         );
         assert_eq!(json(&entry, Some("n1")), expected);
+
         let event = ClientEvent::from_entry(PartitionId(3), &entry, None).unwrap();
         assert_eq!(event.kind().topic(), "$events/client_connected");
     }
@@ -176,6 +179,7 @@ mod tests {
             r#""online":false,"synthetic":false}"#,
         );
         assert_eq!(json(&entry, Some("n1")), expected);
+
         let event = ClientEvent::from_entry(PartitionId(3), &entry, None).unwrap();
         assert_eq!(event.kind().topic(), "$events/client_disconnected");
     }
@@ -184,6 +188,7 @@ mod tests {
     fn unknown_fields_are_null_and_a_surviving_node_reports_for_a_dead_one() {
         let mut lost = entry(Transition::Disconnected(DisconnectReason::NodeLost));
         lost.facts = None;
+
         let expected = concat!(
             r#"{"event":"client.disconnected","clientid":"car/\"ü\" #1","username":null,"reason":"node_lost","#,
             r#""node":null,"peername":null,"proto_ver":null,"clean_start":null,"keepalive":null,"#,
@@ -192,9 +197,11 @@ mod tests {
             r#""online":false,"synthetic":true}"#,
         );
         assert_eq!(json(&lost, None), expected);
+
         let mut first = entry(Transition::Connected);
         first.facts = None;
         assert!(json(&first, None).contains(r#""connected_at":1717651184811"#));
+
         let named = UnpackedConnectionDetails::from(entry(Transition::Connected).facts.unwrap());
         first.facts = Some(UnpackedConnectionDetails { username: "".into(), ..named }.into());
         assert!(json(&first, None).contains(r#""username":null"#));
@@ -203,6 +210,7 @@ mod tests {
     #[test]
     fn every_reason_is_serialised_by_its_name() {
         use DisconnectReason as R;
+
         let named = [
             (R::Normal, "normal"),
             (R::NormalWithWill, "normal"),
@@ -218,6 +226,7 @@ mod tests {
             (R::ServerShutdown, "server_shutdown"),
             (R::NodeLost, "node_lost"),
         ];
+
         for (reason, name) in named {
             let text = json(&entry(Transition::Disconnected(reason)), Some("n1"));
             assert!(text.contains(&format!(r#""reason":"{name}""#)), "{text}");
@@ -236,6 +245,7 @@ mod tests {
             retain: false,
             properties: MessageProperties::default(),
         };
+
         let entry = entry(Transition::WillDue(Box::new(Will { message, delay_s: 0 })));
         assert!(ClientEvent::from_entry(PartitionId(3), &entry, None).is_none());
     }

@@ -55,6 +55,7 @@ impl EventsGap<'_> {
             from: self.missing.and_then(|missing| missing.from).map(JsonPosition::from),
             to: self.missing.map(|missing| missing.to.into()),
         };
+
         // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }

@@ -28,8 +28,10 @@ fn written() -> BTreeMap<String, BTreeSet<String>> {
             transition,
             facts: None,
         };
+
         ClientEvent::from_entry(PartitionId(0), &entry, None).unwrap().to_json()
     };
+
     let session = |change| {
         let event = SessionEvent {
             change,
@@ -45,8 +47,10 @@ fn written() -> BTreeMap<String, BTreeSet<String>> {
             claim: None,
             at_ms: 1,
         };
+
         event.to_json()
     };
+
     let ended =
         SessionEnded { client_id: &client_id, username: "u", node: "n1", subscriptions: 1, epoch: Epoch(1), at_ms: 1 };
     let device = DeviceCertificate {
@@ -61,6 +65,7 @@ fn written() -> BTreeMap<String, BTreeSet<String>> {
         registered_at: WallTime::from_unix_ms(1),
         changed_at: WallTime::from_unix_ms(1),
     };
+
     let certificate =
         CertificateEvent { outcome: CertificateOutcome::Registered, client_id: "c", id: "i", device: &device };
     let mut written: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -77,6 +82,7 @@ fn written() -> BTreeMap<String, BTreeSet<String>> {
         let kind = event["event"].as_str().unwrap().replace("unsubscribed", "subscribed");
         written.entry(kind).or_default().extend(event.into_iter().map(|(field, _)| field));
     }
+
     written
 }
 
@@ -102,11 +108,13 @@ fn the_page_has_every_field_of_every_event() {
         .filter_map(|line| line.trim_matches('|').split_once('|'))
         .map(|(fields, rest)| (fields, rest.split('|').next().unwrap_or_default().trim()))
         .collect();
+
     for (kind, fields) in written() {
         let documented =
             rows.iter().filter(|(_, column)| is_in(column, &kind)).flat_map(|(fields, _)| fields.split('`'));
         let documented: BTreeSet<&str> =
             documented.map(str::trim).filter(|name| !name.is_empty() && *name != ",").collect();
+
         // Said in the row of the certificates' own fields.
         let documented = documented
             .into_iter()

@@ -61,6 +61,7 @@ const CLEAR_REASONS: &[&str] = &["resolved", "disconnected", "retired", "left_fl
 /// Returns the values of an enumerated field of alarm, alert and certificate events.
 pub fn values_of(field: &str) -> Option<BTreeSet<&'static str>> {
     use CertificateState::{Active, Inactive, PendingActivation, Revoked};
+
     match field {
         "name" => Some(AlarmKind::ALL.map(AlarmKind::name).into()),
         "kind" => Some(["offline", "silent", "flapping", "online_share"].into()),

@@ -69,6 +69,7 @@ impl SessionEnded<'_> {
             timestamp: self.at_ms,
             epoch: self.epoch.0,
         };
+
         // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
@@ -104,6 +105,7 @@ impl QueueOverflowed<'_> {
             "timestamp": self.at_ms,
             "epoch": self.epoch.0,
         });
+
         fields.to_string()
     }
 }
@@ -157,6 +159,7 @@ impl SessionEvent<'_> {
             online: true,
             synthetic: false,
         };
+
         // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
     }
@@ -288,6 +291,7 @@ mod tests {
             epoch: Epoch(42),
             at_ms: 1_717_651_184_811,
         };
+
         let expected = concat!(
             r#"{"event":"session.ended","clientid":"car","username":null,"node":"n1","subscriptions":3,"#,
             r#""timestamp":1717651184811,"epoch":42}"#,

@@ -170,10 +170,12 @@ impl<'a> MessageFields<'a> {
             self.has_read_oversized.set(self.is_oversized_json());
             return None;
         }
+
         let root = self.json.get_or_init(|| {
             // serde_json limits the nesting depth.
             serde_json::from_slice(payload.strip_prefix(BYTE_ORDER_MARK).unwrap_or(payload)).unwrap_or_default()
         });
+
         path.iter().try_fold(root, |json, segment| match segment {
             Segment::Key(key) => json.get(&**key),
             Segment::Index(index) => json.get(*index),
@@ -186,16 +188,19 @@ impl<'a> MessageFields<'a> {
         if path.iter().any(|segment| matches!(segment, Segment::Index(_))) {
             return None;
         }
+
         if properties.len() <= SCANNED_PROPERTIES_MAX {
             let found = properties.iter().rfind(|(name, _)| compare_name(name, path).is_eq());
             return found.map(|(_, value)| value.as_str());
         }
+
         let name_at = |position: &usize| properties.get(*position).map_or("", |(name, _)| name.as_str());
         let sorted = self.sorted_properties.get_or_init(|| {
             let mut positions: Vec<usize> = (0..properties.len()).collect();
             positions.sort_by_key(name_at);
             positions
         });
+
         let end = sorted.partition_point(|position| compare_name(name_at(position), path).is_le());
         let (name, value) = properties.get(*sorted.get(end.checked_sub(1)?)?)?;
         compare_name(name, path).is_eq().then_some(value.as_str())
@@ -208,6 +213,7 @@ impl<'a> MessageFields<'a> {
         if granted > INLINE_WORK_BYTES_MAX {
             return Some(self.evaluate(condition));
         }
+
         let (result, unused) = condition.evaluate_within(self, granted).unwrap_or_default();
         // This also fails if the payload was too large to parse, which made its fields NULL.
         limit.spend(granted - unused).then(|| self.finish_evaluation(result))
@@ -217,6 +223,7 @@ impl<'a> MessageFields<'a> {
         condition.evaluate(self).map(|passes| self.finish_evaluation(passes)).unwrap_or_else(|| {
             self.exceeds_limits.set(true);
             let total = OVER_LIMIT_TOTAL.fetch_add(1, atomic::Ordering::Relaxed) + 1;
+
             // Logged less and less often, because publishers decide how often this happens.
             if total.is_power_of_two() {
                 tracing::warn!(
@@ -226,6 +233,7 @@ impl<'a> MessageFields<'a> {
                     "a message was filtered out because its condition exceeded the work limit; simplify the condition"
                 );
             }
+
             false
         })
     }
@@ -239,6 +247,7 @@ impl ConditionCheck for MessageFields<'_> {
     fn try_evaluate(&self, condition: &Arc<SubscriptionCondition>) -> Option<bool> {
         let (id, Ok(parsed)) = (condition.id, &condition.parsed) else { return Some(false) };
         let Some(limit) = &self.limit else { return Some(self.satisfies(id, parsed)) };
+
         let cached = self.last_result.get().filter(|(last, _)| *last == id).map(|(_, result)| result);
         let result = cached.or_else(|| limit.known.get(&id).copied()).or_else(|| self.evaluate_inline(limit, parsed));
         match result {
@@ -247,6 +256,7 @@ impl ConditionCheck for MessageFields<'_> {
                 limit.postponed.borrow_mut().get_or_insert_default().entry(id).or_insert_with(|| condition.clone()),
             ),
         }
+
         result
     }
 
@@ -273,6 +283,7 @@ impl Fields for MessageFields<'_> {
             ("payload", _) => return self.payload_field(rest).map_or(Value::Null, value_of),
             _ => self.user_property(path),
         };
+
         text.map_or(Value::Null, |text| Value::Text(text.into()))
     }
 }

@@ -99,12 +99,15 @@ mod tests {
         {
             assert_eq!(filter_advice(filter), Some(NO_ALERT), "{filter}");
         }
+
         for filter in ["$event/#", "$Events/gap", "$evnets/#", "$share/g/$eventss/#", "$events"] {
             assert_eq!(filter_advice(filter), Some(NO_EVENT), "{filter}");
         }
+
         for filter in ["$shared/g/a", "$sys/broker/uptime"] {
             assert!(filter_advice(filter).is_some(), "{filter}");
         }
+
         for filter in ["$shadow/a", "$state", "$sys/product/device", "$", "$\u{e9}vents2/a", "event/#"] {
             assert_eq!(filter_advice(filter), None, "{filter}");
         }

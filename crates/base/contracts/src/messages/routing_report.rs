@@ -47,6 +47,7 @@ impl RoutingCounts {
         self.broadcast_filters = self.broadcast_filters.saturating_add(other.broadcast_filters);
         self.inbox_folded = self.inbox_folded.saturating_add(other.inbox_folded);
         self.inbox_broadcast = self.inbox_broadcast.saturating_add(other.inbox_broadcast);
+
         for (reason, BroadcastSubscriptions { count, examples }) in other.broadcast {
             let total = self.broadcast.entry(reason).or_default();
             total.count = total.count.saturating_add(count);
@@ -82,6 +83,7 @@ mod tests {
         total.merge(node.clone());
         total.merge(node);
         assert_eq!((total.folded, total.broadcast_filters, total.inbox_folded, total.inbox_broadcast), (2, 4, 6, 8));
+
         let shared = &total.broadcast["shared"];
         assert_eq!((shared.count, shared.examples.len()), (10, BROADCAST_EXAMPLES_MAX));
         assert_eq!(shared.examples[0].1.chars().count(), EXAMPLE_CHARS_MAX);

@@ -31,6 +31,7 @@ fn the_examples_of_the_manual_give_the_results_that_it_states() {
     let fields = MessageFields::new(&message, Some(&publisher));
     let rows: Vec<_> = section.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | ")).collect();
     assert!(rows.len() > 20, "the table was not found");
+
     for (text, expected) in rows {
         let result = match Condition::parse(text) {
             Err(error) => error.to_string(),
@@ -82,10 +83,12 @@ fn json_integers_are_exact_and_a_byte_order_mark_is_ignored() {
 fn a_payload_that_is_binary_invalid_too_deep_or_too_large_has_null_fields() {
     assert!(payload_passes("payload IS NULL AND payload[0] IS NULL AND payload IS NULL", *b"[\"\xff\"]"));
     assert!(payload_passes("payload[0] IS NULL AND payload = '[1,'", "[1,"));
+
     let nested = |depth: usize| format!("{}1{}", "[".repeat(depth), "]".repeat(depth));
     assert!(payload_passes("payload[0] IS NOT NULL", nested(127)));
     assert!(payload_passes("payload[0] IS NULL", nested(128)));
     assert!(payload_passes("payload[0] IS NULL", nested(100_000)));
+
     let padded = |bytes: usize| format!("[1]{}", " ".repeat(bytes - 3));
     assert!(payload_passes("payload[0] = 1", padded(1 << 20)));
     assert!(payload_passes("payload[0] IS NULL AND payload LIKE '[1]%'", padded((1 << 20) + 1)));
@@ -95,6 +98,7 @@ fn a_payload_that_is_binary_invalid_too_deep_or_too_large_has_null_fields() {
 fn the_last_result_is_reused_only_for_the_same_id() {
     let message = message("t", "", &[]);
     let fields = MessageFields::new(&message, None);
+
     let [yes, no] = ["qos = 1", "qos = 2"].map(|text| Condition::parse(text).unwrap());
     let [yes_id, no_id] = [&yes, &no].map(|condition| ConditionId::of(condition.text()));
     assert!(fields.satisfies(yes_id, &yes));

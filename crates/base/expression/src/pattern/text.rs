@@ -39,11 +39,13 @@ pub(super) fn parse(pattern: &str, syntax: Syntax) -> Result<Vec<PatternToken>, 
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(PatternError::Length);
     }
+
     let mut parts = Vec::new();
     if syntax == Syntax::Glob {
         push_text(&mut parts, pattern, 0, pattern, syntax)?;
         return Ok(parts);
     }
+
     for (offset, piece) in pieces(pattern) {
         let unknown =
             || PatternError::UnknownVariable { pattern: pattern.to_owned(), position: position_of(pattern, offset) };
@@ -53,6 +55,7 @@ pub(super) fn parse(pattern: &str, syntax: Syntax) -> Result<Vec<PatternToken>, 
             Piece::Unclosed => return Err(unknown()),
         }
     }
+
     Ok(parts)
 }
 
@@ -80,11 +83,13 @@ fn push_text(
                 continue;
             }
         };
+
         push_literal(parts, &mut literal);
         if part != PatternToken::Star || parts.last() != Some(&PatternToken::Star) {
             parts.push(part);
         }
     }
+
     push_literal(parts, &mut literal);
     Ok(())
 }
@@ -117,6 +122,7 @@ pub(super) fn matches(
     let text = text.as_bytes();
     let mut part = 0;
     let mut at = 0;
+
     // The position to backtrack to after a mismatch: the token after the last `*`, and the text offset up to which that
     // `*` currently matches. Earlier `*` tokens need no backtracking, because the earliest match of the tokens between
     // two of them is always best.
@@ -131,6 +137,7 @@ pub(super) fn matches(
             }
             token => token,
         };
+
         let step = match token {
             None if rest.is_empty() || (below && rest.starts_with(b"/")) => return true,
             None => None,
@@ -149,6 +156,7 @@ pub(super) fn matches(
                 (usable && rest.starts_with(value)).then_some(value.len())
             }),
         };
+
         match (step, star) {
             (Some(length), _) => {
                 part += 1;

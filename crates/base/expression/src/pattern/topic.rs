@@ -30,13 +30,16 @@ impl TopicPattern {
         if resource.is_empty() {
             return Err(PatternError::Length);
         }
+
         if resource == "#" {
             return Ok(TopicPattern { parts: vec![PatternToken::Star], includes_subtree: false });
         }
+
         let (above, below) = match resource.strip_suffix("/#").or_else(|| resource.strip_suffix("/*")) {
             Some(above) => (above, true),
             None => (resource, false),
         };
+
         Ok(TopicPattern { parts: text::parse(above, Syntax::Topic)?, includes_subtree: below })
     }
 
@@ -66,6 +69,7 @@ impl TopicPattern {
         {
             return false;
         }
+
         let matches = |text: &str| {
             text::matches(&self.parts, self.includes_subtree, text, values, Syntax::Topic, IfUnknown::Nothing)
         };
@@ -120,8 +124,10 @@ impl OverlapAutomaton {
                 PatternToken::AnyLevel => steps.push(Step::AnyBytesInLevel),
             }
         }
+
         let mut reached = vec![false; steps.len() + 2];
         reached[0] = true;
+
         let mut reading = OverlapAutomaton { steps, includes_subtree: pattern.includes_subtree, reached };
         reading.skip_empty_wildcards();
         Some(reading)
@@ -132,41 +138,50 @@ impl OverlapAutomaton {
         if self.steps.iter().any(|step| matches!(step, Step::Byte(b'+' | b'#'))) {
             return false;
         }
+
         // A filter that starts with a wildcard matches no topic that starts with `$` (MQTT-4.7.2-1).
         if !filter.starts_with('$') && self.steps.first() == Some(&Step::Byte(b'$')) {
             return false;
         }
+
         if filter == "#" {
             return true;
         }
+
         // The only single-level topic that this pattern could match is the empty topic, which is invalid
         // (MQTT-4.7.3-1).
         if filter == "+" && self.steps.is_empty() {
             return false;
         }
+
         let (above, everything_below) = match filter.strip_suffix("/#") {
             Some(above) => (above, true),
             None => (filter, false),
         };
+
         for (place, level) in above.split('/').enumerate() {
             if place > 0 {
                 self.consume_byte(b'/');
             }
+
             if level == "+" {
                 self.consume_any_level();
             } else {
                 level.bytes().for_each(|byte| self.consume_byte(byte));
             }
         }
+
         if self.is_accepting() {
             return true;
         }
+
         if everything_below {
             // The filter's `#` matches any remaining text, so the pattern overlaps the filter if any state is still
             // reachable after the `/`.
             self.consume_byte(b'/');
             return self.reached.contains(&true);
         }
+
         false
     }
 
@@ -197,6 +212,7 @@ impl OverlapAutomaton {
                 _ => {}
             }
         }
+
         let end = self.end_state();
         next[end + 1] = self.reached[end + 1] || (self.includes_subtree && self.reached[end] && byte == b'/');
         self.reached = next;
@@ -237,6 +253,7 @@ mod tests {
         assert!(!covers("home/room1/*", "home/+/x"));
         assert!(covers("home/+", "home/+"));
         assert!(!covers("home/+", "home/#"));
+
         assert!(covers("#", "a/b/#"));
         assert!(covers("*", "+/b"));
         assert!(!covers("a/*/#", "a/#"), "the filter also stands for the topic a");
@@ -270,6 +287,7 @@ mod tests {
         assert!(!touches("*/secret", "home/+/temp"));
         assert!(touches("a/b", "a/b/#"));
         assert!(!touches("a/bc", "a/b/#"));
+
         assert!(!touches("$SYS/*", "#"));
         assert!(touches("$SYS/*", "$SYS/+"));
         assert!(touches("*", "$SYS/x"));

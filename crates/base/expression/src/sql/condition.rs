@@ -19,13 +19,16 @@ impl Condition {
         if parser.offset() == text.len() {
             return Err(SyntaxError::at(text, 0, "the condition is empty"));
         }
+
         let start = parser.offset();
         let root = parser.expression()?;
         parser.expect(&Token::End, "expected an operator or the end of the condition")?;
+
         // Usually a condition that was quoted twice. It would silently match nothing.
         if matches!(root, Node::Literal(Value::Text(_) | Value::Integer(_) | Value::Float(_))) {
             return Err(SyntaxError::at(text, start, "expected a condition, not only a string or a number"));
         }
+
         Ok(Condition { text: text.into(), root })
     }
 

@@ -77,6 +77,7 @@ impl<'a> Evaluator<'a> {
                 _ => None,
             },
         };
+
         Ok(truth.map_or(Value::Null, Value::Bool))
     }
 
@@ -100,6 +101,7 @@ impl<'a> Evaluator<'a> {
                 return Ok(Some(then));
             }
         }
+
         Ok(None)
     }
 
@@ -145,5 +147,6 @@ fn combine(decisive: bool, terms: impl Iterator<Item = Truth>) -> Truth {
             None => result = None,
         }
     }
+
     Ok(result)
 }

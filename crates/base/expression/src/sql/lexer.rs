@@ -34,6 +34,7 @@ impl<'a> Lexer<'a> {
             let offset = text.floor_char_boundary(TEXT_BYTES_MAX);
             return Err(SyntaxError::at(text, offset, "the text is longer than 4096 bytes"));
         }
+
         match text.find('\0') {
             Some(offset) => Err(SyntaxError::at(text, offset, "the null character U+0000 is not allowed")),
             None => Ok(Lexer { text, rest: text }),
@@ -43,6 +44,7 @@ impl<'a> Lexer<'a> {
     /// Returns the next token and its byte offset.
     pub(super) fn next_token(&mut self) -> Result<(usize, Token), SyntaxError> {
         self.rest = self.rest.trim_start();
+
         let start = self.offset();
         let mut ahead = self.rest.chars();
         let token = match (ahead.next(), ahead.next()) {
@@ -52,6 +54,7 @@ impl<'a> Lexer<'a> {
             (Some(first), _) if is_name_character(first) || matches!(first, '"' | '`') => self.name()?,
             (Some(first), second) => self.operator(first, second)?,
         };
+
         Ok((start, token))
     }
 
@@ -92,6 +95,7 @@ impl<'a> Lexer<'a> {
             }
             _ => return Err(self.error(start, "unexpected character; put strings in single quotes")),
         };
+
         self.rest = self.rest.get(length..).unwrap_or("");
         Ok(token)
     }
@@ -99,11 +103,13 @@ impl<'a> Lexer<'a> {
     fn number(&mut self) -> Result<Token, SyntaxError> {
         let start = self.offset();
         let mut previous = ' ';
+
         // Letters are taken too, so that `10s` is an error and not two tokens.
         let digits = self.take_while(|next| {
             let after_exponent = matches!(std::mem::replace(&mut previous, next), 'e' | 'E');
             is_name_character(next) || next == '.' || (after_exponent && matches!(next, '+' | '-'))
         });
+
         Number::parse(digits).map(Token::Number).ok_or_else(|| self.error(start, "invalid number"))
     }
 
@@ -117,9 +123,11 @@ impl<'a> Lexer<'a> {
             if !self.accept(quote) {
                 return Err(self.error(start, unclosed));
             }
+
             if !self.accept(quote) {
                 return Ok(content);
             }
+
             content.push(quote);
         }
     }
@@ -136,6 +144,7 @@ impl<'a> Lexer<'a> {
                 break;
             }
         }
+
         // The source text includes quotes and dots, so `"end"` and `payload.end` are names.
         let source = self.text.get(start..self.offset()).unwrap_or("");
         let keyword = KEYWORDS.into_iter().find(|keyword| keyword.eq_ignore_ascii_case(source));

@@ -35,12 +35,15 @@ pub fn matches(
                     if characters.next().is_none() {
                         return Ok(false);
                     }
+
                     rest = after;
                     text = characters.as_str();
                 }
+
                 if rest.is_empty() {
                     return Ok(true);
                 }
+
                 pattern = rest;
                 retry = Some((rest, text));
                 continue;
@@ -49,27 +52,33 @@ pub fn matches(
             (Some((Step::Character(expected), rest)), Some(found)) if expected == found => Some(rest),
             _ => None,
         };
+
         if let Some(rest) = rest_of_pattern {
             pattern = rest;
             text = characters.as_str();
             continue;
         }
+
         let Some((after_wildcard, tried)) = retry else { return Ok(false) };
         let mut characters = tried.chars();
         if characters.next().is_none() {
             return Ok(false);
         }
+
         pattern = after_wildcard;
         text = characters.as_str();
+
         if let Some((Step::Character(first), _)) = next_step(pattern, escape) {
             let literal = pattern.split(|next| matches!(next, '%' | '_') || Some(next) == escape).next();
             let literal = literal.filter(|literal| !literal.is_empty());
             let found = literal.map_or_else(|| text.find(first), |literal| text.find(literal));
             budget.spend(literal.map_or(0, str::len))?;
             budget.spend(found.unwrap_or(text.len()))?;
+
             let Some(candidate) = found.and_then(|offset| text.get(offset..)) else { return Ok(false) };
             text = candidate;
         }
+
         retry = Some((pattern, text));
     }
 }
@@ -82,5 +91,6 @@ fn next_step(pattern: &str, escape: Option<char>) -> Option<(Step, &str)> {
         '_' => Step::AnyCharacter,
         first => Step::Character(first),
     };
+
     Some((step, characters.as_str()))
 }

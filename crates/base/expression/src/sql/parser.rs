@@ -90,10 +90,12 @@ impl<'a> Parser<'a> {
         if self.token != Token::Keyword(keyword) {
             return Ok(first);
         }
+
         let mut terms = vec![first];
         while self.keyword(keyword)? {
             terms.push(term(self)?);
         }
+
         Ok(join(terms))
     }
 
@@ -102,10 +104,12 @@ impl<'a> Parser<'a> {
         if self.keyword("NOT")? {
             return Ok(Node::Not(Box::new(self.nested(start, Self::negation)?)));
         }
+
         let predicate = self.predicate()?;
         if matches!(self.token, Token::Comparison(_)) {
             return Err(self.error(self.offset, "comparisons cannot be chained; use AND or BETWEEN"));
         }
+
         Ok(predicate)
     }
 
@@ -115,6 +119,7 @@ impl<'a> Parser<'a> {
             self.advance()?;
             return Ok(Node::Compare { left: value, operator, right: self.operand()? });
         }
+
         let is_null_test = self.keyword("IS")?;
         let negated = self.keyword("NOT")?;
         let predicate = if is_null_test {
@@ -133,6 +138,7 @@ impl<'a> Parser<'a> {
         } else {
             *value
         };
+
         Ok(if negated { Node::Not(Box::new(predicate)) } else { predicate })
     }
 
@@ -140,6 +146,7 @@ impl<'a> Parser<'a> {
         if !self.keyword("ESCAPE")? {
             return Ok(None);
         }
+
         let start = self.offset;
         match self.advance()? {
             Token::Text(text) if text.chars().count() == 1 => Ok(text.chars().next()),
@@ -151,10 +158,12 @@ impl<'a> Parser<'a> {
     fn list(&mut self) -> Parsed<Vec<Node>> {
         let start = self.offset;
         self.expect(&Token::Symbol('('), "expected a list in parentheses")?;
+
         let mut list = vec![self.nested(start, Self::expression)?];
         while self.accept(&Token::Symbol(','))? {
             list.push(self.nested(start, Self::expression)?);
         }
+
         self.expect(&Token::Symbol(')'), "expected a comma or )")?;
         Ok(list)
     }
@@ -186,9 +195,11 @@ impl<'a> Parser<'a> {
             }
             _ => return Err(self.error(start, "expected a value")),
         };
+
         if matches!(self.token, Token::Symbol('+' | '-' | '*' | '/' | '%')) {
             return Err(self.error(self.offset, NO_ARITHMETIC));
         }
+
         Ok(Box::new(operand))
     }
 
@@ -200,9 +211,11 @@ impl<'a> Parser<'a> {
                 _ => Err(self.error(start, "COALESCE takes at least two arguments")),
             };
         }
+
         let Some((_, function)) = FUNCTIONS.into_iter().find(|(name, _)| is_named(name)) else {
             return Err(self.error(start, "unknown function; the functions are UPPER, LOWER, LENGTH, ABS and COALESCE"));
         };
+
         match <[Node; 1]>::try_from(self.list()?) {
             Ok([argument]) => Ok(Node::Call(function, Box::new(argument))),
             Err(_) => Err(self.error(start, "this function takes one argument")),
@@ -217,9 +230,11 @@ impl<'a> Parser<'a> {
             self.expect(&Token::Keyword("THEN"), "expected THEN")?;
             branches.push((when, self.expression()?));
         }
+
         if branches.is_empty() {
             return Err(self.error(self.offset, "expected WHEN"));
         }
+
         let otherwise = if self.keyword("ELSE")? { self.expression()? } else { Node::Literal(Value::Null) };
         self.expect(&Token::Keyword("END"), "expected END")?;
         Ok(Node::Case { operand, branches, otherwise: Box::new(otherwise) })

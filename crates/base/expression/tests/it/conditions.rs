@@ -40,6 +40,7 @@ fn integers_compare_exactly_with_each_other_and_with_floats() {
         "0 = -0.0",
         "0 < .5",
     ];
+
     assert_results(&row, Some(true), &exact);
     assert_results(&row, None, &["nan = nan", "nan != 1"]);
 }

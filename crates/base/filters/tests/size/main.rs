@@ -26,11 +26,13 @@ fn a_unique_filter_per_session_costs_at_most_250_bytes() {
     if !rollcall_test_platforms::linux_provides("/proc") {
         return;
     }
+
     let before = resident_bytes();
     let mut table = SubscriptionTable::<u64, u64>::with_seed(7);
     for i in 0..FILTERS {
         table.add(i, &filter(i), i);
     }
+
     let bytes = (resident_bytes() - before) / FILTERS;
     #[allow(clippy::disallowed_methods)] // a figure for people, not a rule
     let began = std::time::Instant::now();
@@ -38,6 +40,7 @@ fn a_unique_filter_per_session_costs_at_most_250_bytes() {
     for i in 0..FILTERS {
         table.for_each_match(&format!("fleet/{i:06}/state"), |_, _| found += 1);
     }
+
     #[allow(clippy::disallowed_methods)]
     let each = began.elapsed().as_nanos() / u128::from(FILTERS);
     println!("{bytes} bytes a filter, {each} ns a match, among {FILTERS} filters");

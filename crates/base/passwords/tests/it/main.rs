@@ -19,6 +19,7 @@ fn vectors() -> impl Iterator<Item = ForeignHash> {
             }
             _ => ForeignHash::parse(line.strip_prefix("text ").unwrap()),
         };
+
         hash.unwrap()
     })
 }
@@ -52,6 +53,7 @@ fn bcrypt_truncates_a_long_password_which_then_does_not_identify_the_user() {
 #[test]
 fn malformed_and_expensive_hashes_are_rejected_with_their_cause() {
     use ForeignHashError as E;
+
     let salt = "A".repeat(16);
     let hash = "A".repeat(86);
     let bcrypt = ".".repeat(53);
@@ -76,6 +78,7 @@ fn malformed_and_expensive_hashes_are_rejected_with_their_cause() {
     ] {
         assert_eq!(ForeignHash::parse(&text), Err(expected), "{text}");
     }
+
     for (hex, expected) in [("abc", E::NotHexadecimal), ("+1", E::NotHexadecimal), ("", E::HashLength)] {
         assert_eq!(ForeignHash::pbkdf2(Digest::Sha256, 1, SALT, hex), Err(expected));
     }
@@ -90,6 +93,7 @@ fn database_columns_accept_only_their_password() {
         let accepts = |password: &str| hashes.iter().any(|hash| hash.verify(password.as_bytes()));
         assert!(accepts(PASSWORD) && !accepts("") && (stored == PASSWORD || !accepts(stored)), "{stored}");
     }
+
     assert!(HashFormat::Auto.read(PASSWORD, SALT).is_err() && HashFormat::Auto.read("", SALT).is_err());
     assert_eq!([HashFormat::parse("pbkdf2"), HashFormat::parse("pbkdf2,md2,1")], [None, None]);
 }

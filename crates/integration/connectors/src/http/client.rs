@@ -100,6 +100,7 @@ impl Client {
         let Some(url) = self.apply(parts, &mut request.headers) else {
             return Ok(RecordOutcome::Rejected("the variables make the sink's url or a header invalid".to_owned()));
         };
+
         // The library omits the length of an empty body, which many servers require for a POST.
         let post = self.http.post(url).headers(request.headers).header(CONTENT_LENGTH, request.body.len());
         let timeout = transfer_timeout(self.timeout, largest_record_bytes);
@@ -108,6 +109,7 @@ impl Client {
             Err(error) if error.is_connect() => return Err(self.transport_error(&error, timeout)),
             Err(error) => return Ok(RecordOutcome::Unavailable(self.transport_error(&error, timeout).message)),
         };
+
         let status = response.status();
         let retry_after = retry_after(response.headers());
         if let Some(problem) = self.proxy_rejection(&response) {
@@ -124,8 +126,10 @@ impl Client {
             404 | 405 | 410 => "; check the path in url",
             _ => "",
         };
+
         let code = status.as_u16();
         let phrase = status.canonical_reason().unwrap_or("(unknown status)");
+
         // The body of a redirect repeats the new address, which may have a secret of its own.
         let quote = if status.is_redirection() {
             String::new()
@@ -134,9 +138,11 @@ impl Client {
         };
         let label = if quote.is_empty() { "" } else { RESPONSE_LABEL };
         let mut summary = format!("{} returned {code} {phrase}{advice}", self.target.address());
+
         if !self.target.tls && self.route.proxy().is_some() {
             summary = self.route.annotate(&summary);
         }
+
         let message = format!("{summary}{label}{quote}");
         match code {
             // With variables, the path and the credentials differ between records.
@@ -177,6 +183,7 @@ impl Client {
             value.set_sensitive(true);
             headers.insert(HeaderName::try_from(name).ok()?, value);
         }
+
         Url::parse(&parts.url.0).ok().filter(|url| url.origin() == self.url.origin())
     }
 
@@ -214,15 +221,19 @@ fn configured_headers(
         value.set_sensitive(true);
         Ok::<_, ConnectorError>(value)
     };
+
     let mut headers = HeaderMap::new();
     let mut secrets = Vec::<String>::new();
+
     for (name, value) in settings.headers.iter().flatten() {
         let header = HeaderName::try_from(name).map_err(|_| ConnectorError::new("headers has an invalid name"))?;
         headers.insert(header, sensitive(&format!("headers.{name}"), context.reveal(value)?)?);
     }
+
     if let Some(token) = &settings.token {
         headers.insert(AUTHORIZATION, sensitive("token", format!("Bearer {}", context.reveal(token)?))?);
     }
+
     if let Some(username) = &settings.username {
         let password = settings.password.as_ref().map(|password| context.reveal(password)).transpose()?;
         secrets.extend(password.clone());
@@ -231,6 +242,7 @@ fn configured_headers(
         let credentials = STANDARD.encode(format!("{username}:{}", password.unwrap_or_default()));
         headers.insert(AUTHORIZATION, sensitive("password", format!("Basic {credentials}"))?);
     }
+
     secrets.extend(headers.values().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()));
     Ok((headers, secrets))
 }
@@ -254,5 +266,6 @@ async fn drain(response: &mut Response, start: &mut Vec<u8>) -> bool {
         start.extend_from_slice(&chunk[..chunk.len().min(BODY_BYTES_MAX - start.len())]);
         bytes += chunk.len();
     }
+
     false
 }

@@ -48,10 +48,12 @@ pub(super) fn binary(source: &str, record: &SinkRecord) -> Result<Request, Strin
         let header = HeaderName::try_from(format!("ce-{name}")).map_err(|_| invalid(name))?;
         headers.insert(header, HeaderValue::try_from(text).map_err(|_| invalid(name))?);
     }
+
     let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     if bytes > HEADER_BYTES_MAX {
         return Err(format!("the headers have {bytes} bytes, more than {HEADER_BYTES_MAX}; use the mode structured"));
     }
+
     let content_type = declared_type(message).unwrap_or_else(|| detected_type(&message.payload));
     headers.insert(CONTENT_TYPE, HeaderValue::try_from(content_type).map_err(|_| invalid("datacontenttype"))?);
     Ok(Request { headers, body: message.payload.clone() })
@@ -72,6 +74,7 @@ pub(super) fn batch<'a>(source: &str, records: impl Iterator<Item = &'a SinkReco
         }
         events.push(event);
     }
+
     let body = format!("[{}]", events.join(","));
     (Request::json("application/cloudevents-batch+json; charset=utf-8", body), events.len())
 }
@@ -103,6 +106,7 @@ fn attributes(source: &str, record: &SinkRecord) -> impl Iterator<Item = (&'stat
         // One attribute for all, because their names may repeat and are rarely valid attribute names.
         ("mqttuserproperties", json!(json!(record.user_properties().collect::<Vec<_>>()).to_string())),
     ];
+
     all.into_iter().filter(|(_, value)| !value.is_null() && value.as_str() != Some(""))
 }
 
@@ -118,6 +122,7 @@ fn json_event(source: &str, record: &SinkRecord) -> String {
         Ok(text) if !says_json && media_type.starts_with("text/") => format!(r#""data":{}"#, json!(text)),
         _ => format!(r#""data_base64":"{}""#, STANDARD.encode(&message.payload)),
     };
+
     let members: String = attributes(source, record).map(|(name, value)| format!(r#""{name}":{value},"#)).collect();
     format!(r#"{{{members}"datacontenttype":{},{data}}}"#, json!(content_type))
 }
@@ -135,6 +140,7 @@ fn declared_type(message: &Message) -> Option<&str> {
         && is_token(subtype)
         && declared.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic())
         && !declared.to_ascii_lowercase().contains("cloudevents");
+
     is_safe.then_some(declared)
 }
 

@@ -23,11 +23,13 @@ fn fragments(word: &str) -> std::slice::Windows<'_, u8> {
 /// Returns an empty string for an empty or binary body.
 pub(super) fn excerpt(body: &[u8], is_complete: bool, secrets: &[&str]) -> String {
     let text = percent_decode(body).decode_utf8_lossy();
+
     // The last word of an incomplete body may be the start of a secret.
     let text = text.trim_end_matches(|last: char| !is_complete && !is_separator(last));
     if text.is_empty() || (text.contains('\0') && text.contains(char::REPLACEMENT_CHARACTER)) {
         return String::new();
     }
+
     // In UTF-16, null bytes would split a secret into letters that match nothing.
     let masked = mask(&text.replace('\0', ""), secrets);
     let words = masked.split(|one: char| one.is_whitespace() || one.is_control()).filter(|word| !word.is_empty());
@@ -36,15 +38,18 @@ pub(super) fn excerpt(body: &[u8], is_complete: bool, secrets: &[&str]) -> Strin
         line.truncate(line.floor_char_boundary(EXCERPT_BYTES_MAX));
         line.push('…');
     }
+
     line
 }
 
 fn mask(text: &str, secrets: &[&str]) -> String {
     let joined = secrets.join(" ");
     let forms = format!("{joined} {}", percent_decode_str(&joined).decode_utf8_lossy()).to_lowercase();
+
     // Escaping may also split a word at a letter that is not ASCII.
     let words = forms.split(is_separator).chain(forms.split(|one: char| !one.is_ascii_alphanumeric()));
     let known: HashSet<&[u8]> = words.flat_map(fragments).collect();
+
     let whole = secrets.iter().copied().filter(|secret| secret.len() >= MATCH_BYTES);
     let text = whole.fold(text.to_owned(), |text, secret| text.replace(secret, MASK));
     let mut masked = String::new();
@@ -57,6 +62,7 @@ fn mask(text: &str, secrets: &[&str]) -> String {
         masked.push_str(if is_secret { MASK } else { word });
         masked.push_str(separator);
     }
+
     masked
 }
 

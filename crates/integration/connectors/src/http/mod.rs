@@ -103,9 +103,11 @@ impl HttpSink {
         let threshold = self.stragglers.threshold(concurrency, largest);
         let mut delivered = 0;
         let mut failed = 0;
+
         let mut must_stop = false;
         let deadline = Instant::now() + SEND_TIME_MAX;
         let mut pipeline = Pipeline::new(batch, Exclusive::Key);
+
         let mut in_flight = FuturesUnordered::new();
         let mut error: Option<ConnectorError> = None;
         loop {
@@ -120,6 +122,7 @@ impl HttpSink {
                     HttpMode::Batch => Ok(event::batch(&self.source, std::iter::once(record)).0),
                     HttpMode::Structured => Ok(event::structured(&self.source, record)),
                 };
+
                 match request {
                     Ok(request) => {
                         let client = client.clone();
@@ -131,6 +134,7 @@ impl HttpSink {
                     Err(reason) => pipeline.settle(index, RecordOutcome::Rejected(reason)),
                 }
             }
+
             let next = timeout(threshold, in_flight.next()).await;
             let (index, result) = match next {
                 Ok(Some(response)) => response,
@@ -138,6 +142,7 @@ impl HttpSink {
                 Ok(None) | Err(_) => break,
             };
             delivered += usize::from(matches!(result, Ok(RecordOutcome::Delivered)));
+
             if let Some(new) = possible_outage(&result) {
                 failed += 1;
                 let is_about_endpoint = new.is_rate_limit || (result.is_err() && new.retry_after.is_none());
@@ -146,8 +151,10 @@ impl HttpSink {
                 let rank = |one: &ConnectorError| (one.is_rate_limit && one.retry_after.is_some(), one.retry_after);
                 error = error.filter(|old| rank(old) >= rank(&new)).or(Some(new));
             }
+
             pipeline.settle(index, record_outcome(result));
         }
+
         pipeline.finish(error)
     }
 
@@ -167,21 +174,25 @@ impl HttpSink {
                 next.take_while(|record| record.request == first.request && limit_of(record) == limit).collect();
             let (request, count) = event::batch(&self.source, next.iter().copied());
             let largest = next.iter().copied().take(count).map(SinkRecord::size).max().unwrap_or_default();
+
             let began = Instant::now();
             let owned = client.clone();
             let parts = first.request.clone();
             let post = async move { owned.post(request, parts.as_ref(), largest).await };
             let post = self.stragglers.track(position, post);
+
             let concurrency = usize::from(self.settings.concurrency);
             let indexes: Vec<usize> = remaining.iter().take(count).map(|(index, _)| *index).collect();
             let Some(result) = self.stragglers.await_batch(post, indexes, concurrency, client.timeout).await else {
                 return BatchOutcome { records, error: None };
             };
+
             error = possible_outage(&result);
             if let Some(error) = error.as_mut().filter(|error| count > 1 && !error.is_rate_limit) {
                 // The delay may be meant for one record, which splitting the request finds.
                 error.retry_after = None;
             }
+
             let outcome = record_outcome(result);
             let has_timed_out = matches!(outcome, RecordOutcome::Unavailable(_)) && began.elapsed() >= client.timeout;
             if has_timed_out && self.stragglers.is_enabled() {
@@ -189,6 +200,7 @@ impl HttpSink {
             } else {
                 self.update_suspects(&next[..count], &outcome, has_timed_out);
             }
+
             match outcome {
                 RecordOutcome::Delivered => {
                     remaining.drain(..count).for_each(|(position, _)| records[position] = RecordOutcome::Delivered);
@@ -200,6 +212,7 @@ impl HttpSink {
                         records[position] = RecordOutcome::Unavailable(reason);
                         continue;
                     }
+
                     let probe = self.probe(client, first_of_each_key(&remaining)).await;
                     match probe {
                         Probe::Accepted(accepted) => {
@@ -225,9 +238,11 @@ impl HttpSink {
                 }
             }
         }
+
         if remaining.len() == batch.len() && error.is_none() {
             error = Some(ConnectorError::new("the endpoint rejected a batch; retrying with smaller batches"));
         }
+
         BatchOutcome { records, error }
     }
 
@@ -241,6 +256,7 @@ impl HttpSink {
             let (request, _) = event::batch(&self.source, std::iter::once(record));
             let owned = client.clone();
             let parts = record.request.clone();
+
             let size = record.size();
             let post = self.stragglers.track(position, async move { owned.post(request, parts.as_ref(), size).await });
             let result = self.stragglers.await_batch(post, vec![position], concurrency, client.timeout).await;
@@ -254,6 +270,7 @@ impl HttpSink {
                 Some(_) => {}
             }
         }
+
         Probe::Failed
     }
 
@@ -266,8 +283,10 @@ impl HttpSink {
             if self.suspects.len() >= SUSPECTS_MAX {
                 self.suspects.clear();
             }
+
             let limit = sent.len().div_ceil(if has_timed_out { PARTS_AFTER_TIMEOUT } else { 2 });
             self.suspects.extend(sent.iter().map(|record| (record.sequence, limit)));
+
             if has_timed_out {
                 self.events_per_request = 1;
             }

@@ -122,8 +122,10 @@ impl Stragglers {
                 observed.samples.truncate(SAMPLES_MAX);
                 observed.overtaken_at = (earlier >= OVERTAKEN_MIN && latency < THRESHOLD_MIN).then(Instant::now);
             }
+
             response
         };
+
         InFlight { index, response: Box::pin(response) }
     }
 
@@ -138,8 +140,10 @@ impl Stragglers {
         } else {
             THRESHOLD_MIN
         };
+
         let mut latencies: Vec<Duration> = observed.samples.iter().copied().collect();
         latencies.sort_unstable();
+
         let median = latencies.get(latencies.len() / 2).copied().unwrap_or_default();
         minimum.max(median * THRESHOLD_FACTOR)
     }
@@ -178,13 +182,17 @@ impl Stragglers {
             } else if began.elapsed() >= threshold && observed.single_until.is_some() {
                 observed.single_until = Some(Instant::now() + request_timeout * SINGLE_PERIOD_TIMEOUTS);
             }
+
             response
         });
+
         if let Ok(response) = timeout(threshold, &mut response).await {
             return Some(response);
         }
+
         let permit = self.reserve(1, concurrency).and_then(|mut permits| permits.next());
         let Some(permit) = permit else { return Some(response.await) };
+
         // Otherwise the next key that hangs would hold up another full request.
         self.isolate(request_timeout);
         permit.send(self.straggler(indexes, response));
@@ -199,6 +207,7 @@ impl Stragglers {
             drop(token);
             late_outcome(response, count)
         };
+
         Straggler { indexes, outcome: Box::pin(outcome) }
     }
 }

@@ -78,6 +78,7 @@ impl Connection {
             Some(tls) => security = security.with_tls(tls_config(tls)),
             None => {}
         }
+
         let bootstrap = |servers: &[String]| {
             let mut builder = Kafka::builder(servers.join(","))
                 .client_id(format!("rollcall-{}-{}", context.name, context.instance))
@@ -86,9 +87,11 @@ impl Connection {
                 .request_timeout(options.request_timeout)
                 .metadata_max_age(METADATA_MAX_AGE)
                 .allow_auto_create_topics(options.creates_topics);
+
             if let Some(tunnel) = &tunnel {
                 builder = builder.proxy(tunnel.proxy.clone());
             }
+
             bounded(async {
                 let kafka = builder.connect().await?;
                 let metadata = kafka.consumer_without_group().metrics_push(false).build().await?;
@@ -97,19 +100,23 @@ impl Connection {
                 Ok(Connection { kafka, brokers, metadata, tunnel: tunnel.clone() })
             })
         };
+
         let mut others = context.discovered.lock().clone();
         others.retain(|address| !settings.bootstrap_servers.contains(address));
+
         let connection = match bootstrap(settings.bootstrap_servers).await {
             Err(error) if !others.is_empty() => bootstrap(&others).await.map_err(|_| error),
             result => result,
         };
         let connection = connection.map_err(|error| bootstrap_failure(settings, &detail(&error, tunnel.as_deref())))?;
         *context.discovered.lock() = connection.brokers.iter().map(|broker| broker.address().to_string()).collect();
+
         // The client would only report a timeout, without the address.
         if !connection.brokers.is_empty() {
             let probes = connection.brokers.iter().map(|broker| Box::pin(probe(broker)));
             select_ok(probes).await.map_err(ConnectorError::new)?;
         }
+
         Ok(connection)
     }
 
@@ -124,12 +131,14 @@ impl Connection {
         topics: Vec<String>,
     ) -> Result<HashMap<String, krafka::Result<TopicDescription>>, ConnectorError> {
         const ACTION: &str = "look up Kafka topics";
+
         let options = DescribeTopicsOptions::default().timeout(REQUEST_TIMEOUT);
         let results = self.run(ACTION, self.kafka.admin().describe_topics(topics, options)).await?;
         let failure = results.values().find_map(|result| result.as_ref().err().filter(|error| code(error).is_none()));
         if let Some(error) = failure {
             return Err(self.failure(ACTION, error).await);
         }
+
         Ok(results)
     }
 
@@ -158,6 +167,7 @@ impl Connection {
 
     pub(super) async fn failure(&self, action: &str, error: &KrafkaError) -> ConnectorError {
         use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+
         let detail = detail(error, self.tunnel.as_deref());
         let advice = match code(error) {
             Some(TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed) => {
@@ -169,6 +179,7 @@ impl Connection {
                 None => join_all(self.brokers.iter().map(probe)).await.into_iter().find_map(Result::err),
             },
         };
+
         ConnectorError::new(match advice {
             Some(advice) => format!("cannot {action}: {advice} ({detail})"),
             // The client's text names settings that a sink does not have.
@@ -206,6 +217,7 @@ async fn probe(broker: &BrokerInfo) -> Result<(), String> {
         Ok(Err(error)) => error.to_string(),
         Err(_) => "timed out".to_owned(),
     };
+
     Err(format!(
         "Kafka broker {} is unreachable at its advertised address {}: {problem}. Check that it is running, and its \
          advertised.listeners",
@@ -241,9 +253,11 @@ fn tls_config(tls: &ClientTls) -> TlsConfig {
     if let Some(authorities) = &tls.authorities {
         config = config.with_ca_cert_pem(authorities.pem.clone());
     }
+
     if let Some(identity) = &tls.identity {
         config = config.with_client_cert_pem(identity.chain.clone(), identity.key.clone().into_bytes());
     }
+
     config
 }
 
@@ -281,6 +295,7 @@ fn bootstrap_failure(settings: KafkaConnectionSettings<'_>, detail: &str) -> Con
             (false, false) => "the connection was closed. Check if the listener requires TLS or SASL",
         }
     };
+
     let servers = settings.bootstrap_servers.join(",");
     ConnectorError::new(format!("cannot connect to Kafka at {servers}: {advice} ({detail})"))
 }

@@ -71,6 +71,7 @@ impl KafkaSource {
         let (lookups, snapshot, history) = self.inspect().await?;
         let fetch_bytes = i32::try_from(self.options.fetch_bytes_max).unwrap_or(i32::MAX);
         let fetch_timeout = fetch_timeout(self.options.fetch_bytes_max);
+
         // The client would hide its own timeout, so that one is longer.
         let options = Options { creates_topics: false, request_timeout: fetch_timeout + REQUEST_TIMEOUT };
         let connection = Connection::open(self.settings.connection(), &self.context, options).await?;
@@ -89,9 +90,11 @@ impl KafkaSource {
             .max_buffered_records(BUFFERED_RECORDS_MAX)
             .max_partition_fetch_bytes(fetch_bytes)
             .fetch_max_bytes(fetch_bytes);
+
         let consumer = connection.run(&action, builder.build()).await?;
         let topics: Vec<_> = snapshot.layout.topics.keys().cloned().collect();
         connection.run(&action, consumer.subscribe(topics)).await?;
+
         Ok(Client {
             connection,
             consumer,
@@ -133,14 +136,17 @@ impl Source for KafkaSource {
                 (runtime, client)
             }
         };
+
         let result = runtime.run(Box::pin(client.receive())).await;
         self.report.lost += std::mem::take(&mut client.offsets.lost);
         self.report.problem = client.problem();
+
         let Some(records) = result? else {
             // Leaving the group spares the next consumer the session timeout.
             drop(timeout(LEAVE_TIMEOUT, runtime.run(client.consumer.close())).await);
             return Ok(Vec::new());
         };
+
         self.options.has_started = true;
         self.client = Some((runtime, client));
         Ok(records.into_iter().map(decode).collect())
@@ -179,11 +185,13 @@ impl Client {
         self.is_unassigned = false;
         loop {
             self.pause_unreadable().await;
+
             let polled = tokio::select! {
                 biased;
                 changed = self.monitor.changed() => return changed.map(|()| None),
                 polled = timeout(self.fetch_timeout, self.consumer.poll(POLL_TIME)) => polled,
             };
+
             match polled.unwrap_or_else(|_| Err(KrafkaError::timeout("a fetch has not completed. Check the link"))) {
                 Ok(records) if !records.is_empty() => {
                     self.offsets.note_received(&records);
@@ -199,6 +207,7 @@ impl Client {
                 }
                 Err(error) => self.isolate(error).await?,
             }
+
             let snapshot = self.monitor.latest()?;
             let positions = self.positions().await;
             let is_behind = positions.iter().any(|(key, position)| {
@@ -207,6 +216,7 @@ impl Client {
             if !is_behind && !positions.is_empty() && snapshot.started_at >= began {
                 return Ok(Some(Vec::new()));
             }
+
             if began.elapsed() > STALL_TIMEOUT {
                 self.is_unassigned = positions.is_empty();
                 let stalled = ConnectorError::new(format!("cannot {}: fetches return no records", self.action));
@@ -245,6 +255,7 @@ impl Client {
                 return Ok(());
             }
         }
+
         Err(self.connection.failure(&self.action, &error).await)
     }
 
@@ -259,6 +270,7 @@ impl Client {
                 positions.extend(position.map(|position| (key, position)));
             }
         }
+
         self.connection.run("commit Kafka offsets", self.offsets.commit(&self.consumer, positions)).await
     }
 
@@ -267,6 +279,7 @@ impl Client {
             let advice = "Check the group's coordinator, and if other consumers use this group_id";
             return Some(format!("cannot {}: no partition is assigned. {advice}", self.action));
         }
+
         let undecodable = self.undecodable.iter().map(|(TopicPartition { topic, partition, .. }, (offset, _))| {
             format!("cannot decode the records at offset {offset} in partition {partition} of the Kafka topic {topic}")
         });
@@ -284,6 +297,7 @@ fn user_property(name: &str, value: &[u8]) -> (String, String) {
     if text.len() > usize::from(u16::MAX) {
         return (name + "-omitted", value.len().to_string());
     }
+
     (name + suffix, text)
 }
 

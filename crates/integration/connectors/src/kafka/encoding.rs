@@ -14,11 +14,14 @@ pub(super) fn encode(record: &SinkRecord, tombstones: bool) -> Record {
         buffer.extend_from_slice(bytes);
         buffer.split().freeze()
     };
+
     let mut encoded = Record::new(record.topic.as_str(), copy(payload));
     encoded.key = (!record.key.is_empty()).then(|| copy(record.key.as_bytes()));
+
     if tombstones && payload.is_empty() && encoded.key.is_some() {
         encoded.value = None;
     }
+
     encoded.timestamp = i64::try_from(record.record.id.time().unix_ms()).ok();
     encoded.headers =
         headers.into_iter().map(|(name, value)| (name.into_owned(), Some(copy(value.as_bytes())))).collect();

@@ -70,8 +70,10 @@ impl Snapshot {
                 }
             }
         }
+
         let admin = connection.kafka.admin();
         let queries: Vec<_> = layout.leaders.keys().map(|key| (key.clone(), OffsetSpec::Latest)).collect();
+
         let options = ListOffsetsOptions::default().read_committed(true).timeout(REQUEST_TIMEOUT);
         let mut ends = HashMap::new();
         let mut failures = BTreeMap::new();
@@ -81,11 +83,13 @@ impl Snapshot {
                 Err(error) => drop(failures.insert((key.topic, key.partition), error)),
             }
         }
+
         layout.leaders.retain(|key, _| ends.contains_key(key));
         if let Some(((name, index), error)) = failures.pop_first() {
             let action = format!("read partition {index} of the Kafka topic {name}");
             problems.push(connection.failure(&action, &error).await.message);
         }
+
         match problems.into_iter().min() {
             Some(problem) if ends.is_empty() => Err(ConnectorError::new(problem)),
             problem => Ok(Snapshot { started_at, layout, ends, missing, problem }),
@@ -112,6 +116,7 @@ impl Monitor {
                 drop(sender.send(snapshot.map(Arc::new)));
             }
         });
+
         Monitor { first, latest, _task: task }
     }
 

@@ -35,6 +35,7 @@ impl GroupHistory {
             history.topics.extend(committed.offset.map(|_| key.topic));
             history.markers.extend(committed.metadata);
         }
+
         Ok(history)
     }
 
@@ -104,6 +105,7 @@ impl Offsets {
                 consumer.seek(topic, *partition, 0).await?;
             }
         }
+
         let mut lost = 0;
         for ((topic, partition), start) in consumer.offsets_for_times(&from_start, EARLIEST).await {
             let start = start?;
@@ -112,6 +114,7 @@ impl Offsets {
             consumer.seek(&topic, partition, start).await?;
             positions.insert(TopicPartition::new(topic, partition), start);
         }
+
         self.epochs.retain(|key, _| !positions.contains_key(key));
         self.commit(consumer, positions).await?;
         self.lost += lost;
@@ -131,6 +134,7 @@ impl Offsets {
             offset.leader_epoch = self.epochs.get(key).copied();
             offsets.push((key.clone(), offset));
         }
+
         match consumer.commit_offsets(offsets).await {
             Ok(()) => self.committed.extend(positions),
             // Kafka has committed the other topics, and the monitor reports this one.
@@ -138,6 +142,7 @@ impl Offsets {
                 if matches!(code(&error), Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)) => {}
             Err(error) => return Err(error),
         }
+
         Ok(())
     }
 }

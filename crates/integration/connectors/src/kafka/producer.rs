@@ -56,6 +56,7 @@ impl KafkaSink {
         {
             return Ok((runtime, client));
         }
+
         let runtime = ClientRuntime::new()?;
         let client = runtime.run(Client::connect(&self.settings, &self.context, needed)).await?;
         Ok((runtime, client))
@@ -74,17 +75,20 @@ impl Sink for KafkaSink {
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
         let largest = batch.iter().map(SinkRecord::size).filter(|size| *size <= RECORD_BYTES_MAX).max().unwrap_or(0);
         let limit = transfer_timeout(REQUEST_TIMEOUT, largest);
+
         // Rounded up, because a longer timeout needs a new connection.
         let request_timeout = Duration::from_secs(limit.as_secs().next_power_of_two());
         let (runtime, mut client) = match self.take_client(Options { creates_topics: true, request_timeout }).await {
             Ok(client) => client,
             Err(error) => return BatchOutcome::failed(error),
         };
+
         let mut progress = Progress::new(batch.len());
         let result = runtime.run(client.send(batch, limit, &mut progress)).await;
         if result.is_ok() {
             self.client = Some((runtime, client));
         }
+
         progress.finish(result.err())
     }
 }
@@ -124,6 +128,7 @@ impl Lane<'_> {
             count += 1;
             bytes += size;
         }
+
         (count, bytes)
     }
 }
@@ -152,6 +157,7 @@ impl Client {
             .linger(LINGER)
             .delivery_timeout(options.request_timeout + LINGER)
             .max_block(CREATION_TIMEOUT);
+
         let producer = connection.run("start a Kafka producer", builder.build()).await?;
         Ok(Client {
             connection,
@@ -183,6 +189,7 @@ impl Client {
         let tombstones = self.tombstones;
         let mut encoded: Vec<_> = batch.iter().map(|record| Some(encode(record, tombstones))).collect();
         let mut lanes = self.assign(batch, &encoded, progress).await?;
+
         // Each round has a timeout, and either settles a record or halves a record batch.
         while !lanes.is_empty() {
             // A record is encoded again only if its record batch has failed.
@@ -192,6 +199,7 @@ impl Client {
                 Ok(results) => results,
                 Err(error) => return Err(self.connection.failure("write to Kafka", &error).await),
             };
+
             let mut outage = None;
             let mut failed = Vec::new();
             for (lane, results) in lanes.iter_mut().zip(results) {
@@ -200,6 +208,7 @@ impl Client {
                     failed.extend(lane.records.iter().map(|(position, _)| *position));
                 }
             }
+
             // The next client looks up the partitions again, and leaves out those that are down.
             if let Some((topic, error)) = outage {
                 let error = self.connection.failure(&format!("write to the Kafka topic {topic}"), &error).await;
@@ -207,8 +216,10 @@ impl Client {
                 failed.into_iter().for_each(|position| progress.unavailable(position, error.message.clone()));
                 return Err(error);
             }
+
             lanes.retain(|lane| !lane.records.is_empty());
         }
+
         Ok(())
     }
 
@@ -232,10 +243,12 @@ impl Client {
                 valid.push((position, record, size));
             }
         }
+
         let runs = valid.chunk_by(|one, next| one.1.topic == next.1.topic);
         let names = runs.map(|run| run[0].1.topic.as_str()).collect();
         let topics = self.topics.resolve(&self.connection, &self.producer, names).await?;
         self.rotation = self.rotation.wrapping_add(1);
+
         let mut lanes = BTreeMap::new();
         for (position, SinkRecord { topic, key, .. }, size) in valid {
             match &topics[topic.as_str()] {
@@ -254,6 +267,7 @@ impl Client {
                         progress.unavailable(position, reason);
                         continue;
                     }
+
                     let lane = lanes.entry((topic, partition)).or_insert_with(|| Lane {
                         topic,
                         partition: partition as i32,
@@ -265,6 +279,7 @@ impl Client {
                 }
             }
         }
+
         Ok(lanes.into_values().collect())
     }
 
@@ -293,10 +308,12 @@ impl Client {
                 lane.records.iter().take(count).map(|(position, _)| take(*position).partition(lane.partition));
             round.push(records.collect());
             round_bytes += bytes;
+
             if round_bytes >= ROUND_BYTES_MAX {
                 break;
             }
         }
+
         round::send(self.producer.clone(), round, limit).await
     }
 
@@ -320,10 +337,12 @@ impl Client {
                 }
             }
         }
+
         let Some(error) = first_error else {
             lane.records_max = lane.records_max.saturating_mul(2);
             return Ok(());
         };
+
         let is_too_large = matches!(code(&error), Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge));
         let reason = match code(&error) {
             _ if is_too_large => format!("it is too large for the topic's max.message.bytes: about {bytes} bytes"),
@@ -332,6 +351,7 @@ impl Client {
             Some(ErrorCode::InvalidTopic) => "clients cannot write to this topic".to_owned(),
             _ => return Err(error),
         };
+
         if count > 1 {
             lane.records_max = count / 2;
             if is_too_large {
@@ -340,6 +360,7 @@ impl Client {
         } else if let Some((position, _)) = lane.records.pop_front() {
             progress.reject(position, format!("the Kafka topic {} rejected the record: {reason}", lane.topic));
         }
+
         Ok(())
     }
 }

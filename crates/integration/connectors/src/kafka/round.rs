@@ -35,9 +35,12 @@ async fn produce(producer: &Producer, batches: Vec<Vec<Record>>, limit: Duration
         }
         round.push(handles);
     }
+
     let deadline = Instant::now() + limit + LINGER;
+
     // After a timeout, the partitions that have responded still count.
     timeout_at(deadline, producer.flush()).await.unwrap_or(Ok(()))?;
+
     let mut results = Vec::with_capacity(round.len());
     for handles in round {
         let mut of_batch = Vec::with_capacity(handles.len());
@@ -46,8 +49,10 @@ async fn produce(producer: &Producer, batches: Vec<Vec<Record>>, limit: Duration
             let result = timeout_at(deadline, unconstrained(handle)).await;
             of_batch.push(result.unwrap_or_else(|_| Err(no_response())).map(drop));
         }
+
         results.push(of_batch);
     }
+
     Ok(results)
 }
 

@@ -24,6 +24,7 @@ impl ClientRuntime {
             .enable_all()
             .build()
             .map_err(|error| ConnectorError::new(format!("cannot start a thread for the Kafka client: {error}")))?;
+
         Ok(ClientRuntime { handle: runtime.handle().clone(), runtime: Some(runtime) })
     }
 

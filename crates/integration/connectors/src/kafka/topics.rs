@@ -111,13 +111,16 @@ impl Topics {
         self.unusable_since.retain(|_, (since, state)| {
             since.elapsed() < if *state == Unusable::Pending { PENDING_MAX_AGE } else { CACHE_MAX_AGE }
         });
+
         if self.known.len() > CACHED_TOPICS_MAX {
             self.known.clear();
         }
+
         if self.probe_at <= Instant::now() {
             self.unreachable = connection.unreachable_brokers().await;
             self.probe_at = Instant::now() + PROBE_INTERVAL;
         }
+
         let mut topics = HashMap::new();
         let mut stale = Vec::new();
         for name in names {
@@ -126,15 +129,18 @@ impl Topics {
                 _ => stale.push(name),
             }
         }
+
         if stale.is_empty() {
             return Ok(topics);
         }
+
         let unseen = stale.iter().filter(|name| !self.unusable_since.contains_key(**name));
         let requests: Vec<_> = unseen.map(|name| request(connection, producer, name, self.creation_wait)).collect();
         let failure = join_all(requests).await.into_iter().find_map(Result::err);
         if let Some(error) = failure {
             return Err(connection.failure("look up Kafka topics", &error).await);
         }
+
         let described = self.describe(connection, &stale).await?;
         let usable = described.iter().filter(|(_, result)| result.is_ok());
         let resources = usable.map(|(name, _)| ConfigResource::topic(*name)).collect();
@@ -147,6 +153,7 @@ impl Topics {
             };
             topics.insert(name, topic);
         }
+
         Ok(topics)
     }
 
@@ -192,6 +199,7 @@ impl Topics {
             };
             described.push((name, result));
         }
+
         Ok(described)
     }
 
@@ -210,12 +218,14 @@ impl Topics {
                 "a Kafka topic has new partitions, so keys move; key_partitions keeps them in place"
             );
         }
+
         let leaders = partitions.iter().map(|partition| {
             writable_leader(partition.leader, partition.replicas.len(), partition.isr.len(), in_sync_min.unwrap_or(0))
         });
         let batch_bytes = bytes_max.unwrap_or(BATCH_BYTES_FALLBACK).min(BATCH_BYTES_MAX);
         let topic = Topic { leaders: leaders.collect(), batch_bytes };
         let max_age = if topic.leaders.iter().all(Result::is_ok) { CACHE_MAX_AGE } else { DEGRADED_MAX_AGE };
+
         self.unusable_since.remove(name);
         self.known.insert(name.clone(), (topic.clone(), Instant::now() + max_age));
         topic
@@ -226,12 +236,14 @@ impl Topics {
         if self.unusable_since.len() >= CACHED_TOPICS_MAX && !self.unusable_since.contains_key(name) {
             return unusable;
         }
+
         let (since, state) = self.unusable_since.entry(name.to_owned()).or_insert((Instant::now(), unusable));
         if unusable == Unusable::Missing && !matches!(*state, Unusable::Pending | Unusable::Missing) {
             // Kafka could not create a topic that was denied, so the next lookup requests it again.
             self.unusable_since.remove(name);
             return Unusable::Pending;
         }
+
         let is_pending = unusable == Unusable::Missing && since.elapsed() < CREATION_TIMEOUT;
         *state = if is_pending { Unusable::Pending } else { unusable };
         *state
@@ -271,6 +283,7 @@ async fn read_configs(
     keys: &[&str],
 ) -> Result<HashMap<(ConfigResource, String), String>, ConnectorError> {
     const ACTION: &str = "read Kafka's settings";
+
     let keys = keys.iter().map(|key| (*key).to_owned()).collect();
     let options = DescribeConfigsOptions::default().config_names(keys).timeout(REQUEST_TIMEOUT);
     let admin = connection.kafka.admin();
@@ -286,6 +299,7 @@ async fn read_configs(
             Err(error) => return Err(connection.failure(ACTION, &error).await),
         }
     }
+
     Ok(configs)
 }
 

@@ -88,12 +88,15 @@ impl Relay {
         let _version = client.read_u8().await?;
         let _methods = read_field(client).await?;
         client.write_all(&CHOOSE_PASSWORD_METHOD).await?;
+
         let _version = client.read_u8().await?;
         let _username = read_field(client).await?;
+
         // Compared as a number, so that the time does not reveal a matching prefix.
         if read_field(client).await?.parse() != Ok(self.password) {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
+
         client.write_all(&PASSWORD_ACCEPTED).await?;
         let [.., address_type] = client.read_u32().await?.to_be_bytes();
         let host = match address_type {
@@ -102,6 +105,7 @@ impl Relay {
             HOST_NAME => read_field(client).await?,
             _ => return Err(io::ErrorKind::InvalidData.into()),
         };
+
         Ok((host, client.read_u16().await?))
     }
 
@@ -112,9 +116,11 @@ impl Relay {
             socket.set_nodelay(true)?;
             self.tls.connect(name, socket).await
         };
+
         let (mut from_broker, mut to_broker) = split(timeout(CONNECT_TIMEOUT_MAX, connect).await??);
         client.write_all(&CONNECTED).await?;
         let (mut from_client, mut to_client) = client.split();
+
         // Kafka has no half-closed connections, and a dead broker would never close its half.
         tokio::select! {
             biased;

@@ -92,18 +92,22 @@ impl Client {
         if let Some(connection) = self.open_connection() {
             return Ok(connection);
         }
+
         *connects += 1;
         let options = self.current.lock().options.clone();
         let connection = Arc::new(SharedConnection::new(Connection::open(&options, &self.context).await?, *connects));
+
         if let Some(notification) = options.settings.notification.clone() {
             self.notify(&connection, Outgoing::connected(notification))
                 .await
                 .map_err(|error| ConnectorError::new(format!("cannot publish to notification.topic: {error}")))?;
         }
+
         let mut current = self.current.lock();
         if current.options != options {
             connection.close("the settings have changed");
         }
+
         current.connection = Some(connection.clone());
         Ok(connection)
     }

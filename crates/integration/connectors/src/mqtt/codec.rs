@@ -75,6 +75,7 @@ pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut
     if password.len() > STRING_BYTES_MAX {
         return Err(format!("the password is longer than {STRING_BYTES_MAX} bytes"));
     }
+
     let clean = session_expiry_s.is_none();
     let limits = if version == MqttVersion::V311 { Limits::new(None) } else { limits };
     let properties = Some(v5::ConnectProperties {
@@ -83,6 +84,7 @@ pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut
         ..v5::ConnectProperties::new()
     });
     let packet = v5::Connect { keep_alive, client_id, clean_start: clean, properties };
+
     let will = will.map(|MqttNotification { topic, retain }| v5::LastWill {
         topic: topic.into(),
         message: STATE_DISCONNECTED.into(),
@@ -90,12 +92,15 @@ pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut
         retain: retain && limits.supports_retain,
         properties: None,
     });
+
     let start = out.len();
     let packet = v5::Packet::Connect(packet, will, Some(v5::Login { username, password }));
     wire::encode(wire_version(version), packet, PACKET_BYTES_MAX, out)?;
+
     if is_bridge && version == MqttVersion::V311 {
         wire::mark_as_bridge(&mut out[start..]);
     }
+
     Ok(())
 }
 
@@ -117,6 +122,7 @@ pub(super) fn subscribe(
             false => v5::RetainForwardRule::OnNewSubscribe,
         },
     }];
+
     let packet = v5::Packet::Subscribe(v5::Subscribe { pkid, filters, properties: None });
     wire::encode(wire_version(version), packet, PACKET_BYTES_MAX, out)
 }
@@ -179,16 +185,20 @@ fn publish_properties(record: &SinkRecord, expiry_s: Option<u32>) -> Result<v5::
         ("rollcall-sequence", record.sequence.to_string()),
         ("mqtt-message-id", record.record.id.to_string()),
     ];
+
     let user = record.user_properties().map(|(name, value)| (name.into_owned(), value.into_owned()));
     let user_properties: Vec<_> = user.chain(own.map(|(name, value)| (name.to_owned(), value))).collect();
     let texts = user_properties.iter().flat_map(|(name, value)| [name, value]);
     texts.chain(content_type).chain(response_topic).try_for_each(|text| check_string("a property", text))?;
+
     if let Some(topic) = response_topic {
         check_topic_name(topic).map_err(|error| format!("the response topic is invalid: {error}"))?;
     }
+
     if correlation_data.as_ref().is_some_and(|data| data.len() > STRING_BYTES_MAX) {
         return Err(format!("the correlation data is longer than {STRING_BYTES_MAX} bytes"));
     }
+
     Ok(v5::PublishProperties {
         // A template may have replaced the payload that the flag described.
         payload_format_indicator: (*utf8_payload && str::from_utf8(&message.payload).is_ok()).then_some(1),
@@ -221,6 +231,7 @@ pub(super) fn decode(version: MqttVersion, input: &mut BytesMut) -> Result<Optio
     // The connection bounds a PUBLISH with `discard_excess`.
     let bytes_max = if wire::starts_with_publish(input) { wire::PACKET_BYTES_MAX } else { INCOMING_BYTES_MAX };
     let Some(frame) = Frame::take(input, bytes_max)? else { return Ok(None) };
+
     // The cut may be inside the properties, so they count as payload.
     let is_shortened = frame.size() > super::oversized::KEPT_BYTES_MAX;
     let version = if is_shortened { Version::V311 } else { wire_version(version) };
@@ -251,6 +262,7 @@ fn delivery(publish: v5::Publish) -> Result<Delivery, String> {
         // A session that another bridge has left behind can have QoS 2 subscriptions and messages.
         QoS5::ExactlyOnce => (QoS::AtLeastOnce, Some(Ack::Received)),
     };
+
     let topic = String::from_utf8(topic.to_vec()).map_err(|_| "the topic is not UTF-8")?;
     let properties = properties.unwrap_or_default();
     let properties = MessageProperties {
@@ -261,6 +273,7 @@ fn delivery(publish: v5::Publish) -> Result<Delivery, String> {
         correlation_data: properties.correlation_data.map(|data| data.to_vec()),
         user: properties.user_properties,
     };
+
     let record = SourceRecord {
         topic,
         key: String::new(),
@@ -271,5 +284,6 @@ fn delivery(publish: v5::Publish) -> Result<Delivery, String> {
         offset: None,
         retained_version: None,
     };
+
     Ok(Delivery { acknowledgement: response.map(|kind| wire::ack(kind, pkid)), duplicate, record })
 }

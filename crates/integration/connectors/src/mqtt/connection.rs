@@ -74,6 +74,7 @@ impl Peer {
 
     fn lost(&self, error: &io::Error) -> ConnectorError {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+
         let is_early = self.accepted_at.is_some_and(|at| at.elapsed() < EARLY_CLOSE_PERIOD);
         match error.kind() {
             BrokenPipe | ConnectionReset | UnexpectedEof if is_early => self.error(format!(
@@ -119,6 +120,7 @@ impl Connection {
                 Err(error) => errors.push(error.message),
             }
         }
+
         Err(ConnectorError::new(errors.join("; ")))
     }
 
@@ -164,8 +166,10 @@ impl Connection {
             will: settings.notification.clone(),
             limits,
         };
+
         let mut output = BytesMut::new();
         codec::connect(settings.version, connect, &mut output).map_err(ConnectorError::new)?;
+
         let limit = Duration::from_millis(settings.timeout_ms.into());
         let (reader, writer) = tokio::io::split(dial(&url, settings.tls.as_ref(), context, limit).await?);
         let peer = Peer {
@@ -180,6 +184,7 @@ impl Connection {
             client_id: options.client_id.clone(),
             accepted_at: None,
         };
+
         let mut connection = Connection {
             peer,
             output,
@@ -190,6 +195,7 @@ impl Connection {
             needs_flush: false,
             write_error: None,
         };
+
         let code =
             timeout(limit, connection.handshake(url.tls)).await.map_err(|_| connection.peer.timed_out("CONNACK"))??;
         Ok((connection, code))
@@ -201,10 +207,12 @@ impl Connection {
             if let Err(error) = self.transfer(true).await {
                 return Err(ConnectorError::new(format!("no CONNACK: {error}; {advice}")));
             }
+
             // The bytes of another protocol could pass for the start of a long packet.
             if self.input.first().is_some_and(|first| *first != CONNACK_BYTE) {
                 return Err(self.peer.error(format!("did not respond in MQTT; {advice}")));
             }
+
             if let Some(Incoming::ConnAck { code, session_present, limits }) = self.decode()? {
                 self.peer.session_present = session_present;
                 self.peer.limits = limits;
@@ -238,6 +246,7 @@ impl Connection {
         if let Some(error) = self.write_error.as_ref().filter(|_| !may_read) {
             return Err(self.peer.lost(error));
         }
+
         self.input.reserve(READ_BYTES);
         let may_write = self.write_error.is_none() && !self.is_flushed();
         tokio::select! {
@@ -253,6 +262,7 @@ impl Connection {
             },
             else => pending::<()>().await,
         }
+
         Ok(())
     }
 }

@@ -12,11 +12,13 @@ const SESSION_EXPIRY_S: u32 = 7 * 24 * 3_600;
 pub(super) async fn check(mut options: ConnectOptions, context: &Context) -> Result<(), ConnectorError> {
     options.settings.notification = None;
     options.session_expiry_s = options.session_expiry_s.or(Some(SESSION_EXPIRY_S));
+
     let had_session = Connection::open_url(&options, context).await?.peer.session_present;
     if !had_session {
         // Deletes the new session, because a source that resumes one skips the retained messages.
         options.session_expiry_s = None;
         Connection::open_url(&options, context).await?;
     }
+
     Ok(())
 }

@@ -39,11 +39,13 @@ impl FilterHistory {
     pub(super) fn begin_subscribing(&self, filters: &[String]) -> Option<Vec<String>> {
         let earlier = self.filters();
         self.remember(filters);
+
         let has_added = !earlier.is_empty() && self.filters() != earlier;
         let mut before = self.before_addition.lock();
         if has_added && before.is_none() {
             *before = Some(earlier);
         }
+
         before.clone()
     }
 
@@ -62,6 +64,7 @@ impl FilterHistory {
             }
             *attempts < ATTEMPTS_MAX
         });
+
         removed
     }
 

@@ -76,15 +76,18 @@ impl Sent {
                 self.unreturned = 0;
                 self.return_period.start = now_ms;
             }
+
             self.unreturned = self.unreturned.saturating_add(1);
             self.return_period.end = now_ms + RETURN_TIMEOUT_MS;
             None
         } else {
             self.observe_bridged(origin, arrived_ms, now_ms)
         };
+
         if matches!(found, None | Some(Loop::Suspected)) {
             self.at_ms = now_ms;
         }
+
         found
     }
 
@@ -94,25 +97,30 @@ impl Sent {
             if (since..since + PAUSE_MS).contains(&now_ms) {
                 return Some(Loop::Paused);
             }
+
             self.paused_at_ms = None;
             self.silence = since + ROUND_TIMEOUT_MS..now_ms;
             self.pauses += 1;
             return None;
         }
+
         if self.silence.contains(&arrived_ms) {
             self.pauses = 0;
             self.is_device_until_ms = now_ms + VERDICT_VALIDITY_MS;
         }
+
         if is_from_broker && self.unreturned > 0 && self.return_period.contains(&arrived_ms) {
             self.unreturned -= 1;
             return Some(Loop::Detected);
         }
+
         // A copy that arrived before the previous one left is not its return.
         if arrived_ms.checked_sub(self.at_ms)? >= ROUND_TIMEOUT_MS {
             self.rounds = 0;
             self.pauses = 0;
             return None;
         }
+
         self.rounds = self.rounds.saturating_add(1);
         match origin {
             Origin::LoopingBroker => Some(Loop::Detected),
@@ -157,6 +165,7 @@ impl LoopDetector {
         let content = key(BridgedPayload::new(&record.record.message.payload));
         let received = BridgedPayload::read(&record.record.message).map(key).filter(|key| *key != content);
         let previous = received.and_then(|key| self.newer.get(&key).or_else(|| self.older.get(&key))).cloned();
+
         let is_broker = |address: IpAddr| self.broker_addresses.contains(&address.to_canonical());
         let origin = if !is_from_bridge(record) {
             Origin::Client
@@ -167,13 +176,16 @@ impl LoopDetector {
         } else {
             Origin::Broker
         };
+
         if self.newer.len() >= GENERATION_SIZE {
             self.older = mem::take(&mut self.newer);
         }
+
         let sent = self.newer.entry(content).or_insert_with(|| self.older.remove(&content).unwrap_or_default());
         if let Some(previous) = previous.filter(|_| origin != Origin::Client) {
             sent.continue_from(previous, arrived_ms);
         }
+
         let found = sent.observe(origin, arrived_ms, now_ms);
         if found == Some(Loop::Detected) && mem::take(&mut sent.pauses) >= PAUSES_MAX {
             if self.looping_until_ms.len() >= GENERATION_SIZE {
@@ -181,6 +193,7 @@ impl LoopDetector {
             }
             self.looping_until_ms.insert(topic, now_ms + VERDICT_VALIDITY_MS);
         }
+
         found
     }
 }
@@ -202,11 +215,13 @@ mod tests {
                 let previous = mem::take(&mut sent);
                 sent.continue_from(previous, arrived);
             }
+
             let mut found = sent.observe(Origin::Broker, arrived, now);
             while found == Some(Loop::Paused) {
                 now += 100;
                 found = sent.observe(Origin::Broker, arrived, now);
             }
+
             arrived = next(arrived, now);
             found == Some(Loop::Detected)
         })

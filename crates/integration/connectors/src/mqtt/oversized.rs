@@ -16,14 +16,17 @@ pub(super) fn discard_excess(input: &mut BytesMut) -> usize {
     if input.len() <= end || !matches!(input[..], [0x30..=0x3F, 0x80..=0xFF, 0x80..=0xFF, 0x80..=0xFF, 0..=0x7F, ..]) {
         return 0;
     }
+
     let length = input[1..HEADER_BYTES].iter().rfold(0_usize, |sum, byte| (sum << 7) | usize::from(*byte & 0x7F));
     let removed = length.saturating_sub(KEPT_BYTES_MAX).min(input.len() - end);
     let left = input.len() - removed;
     input.copy_within(end + removed.., end);
     input.truncate(left);
+
     for (position, byte) in input[1..HEADER_BYTES].iter_mut().enumerate() {
         *byte = (*byte & 0x80) | (((length - removed) >> (7 * position)) & 0x7F) as u8;
     }
+
     removed
 }
 
@@ -44,6 +47,7 @@ mod tests {
         let mut stream = vec![0_u8; HEADER_BYTES + (20 << 20)];
         stream[..start.len()].copy_from_slice(&start);
         stream.extend_from_slice(&[0xD0, 0]);
+
         let mut input = BytesMut::new();
         let mut packets = Vec::new();
         for chunk in stream.chunks(700_001) {
@@ -54,8 +58,10 @@ mod tests {
             }
             assert!(input.len() <= HEADER_BYTES + KEPT_BYTES_MAX);
         }
+
         let [Incoming::Publish(delivery), Incoming::PingResp] = &packets[..] else { panic!("unexpected packets") };
         assert_eq!(delivery.acknowledgement, Some([0x40, 2, 0, 7]));
+
         let record = delivery.record.clone();
         let letter = SourceDeadLetter { failed_at_ms: 0, reason: String::new(), record, is_truncated: false };
         assert!(SourceDeadLetter::decode(&letter.encode()).unwrap().is_truncated);

@@ -47,5 +47,6 @@ pub(super) fn describe(code: u8) -> String {
         0xA2 => "wildcard subscriptions not supported",
         _ => "unspecified error; see the broker's log",
     };
+
     format!("reason 0x{code:02X}, {text}")
 }

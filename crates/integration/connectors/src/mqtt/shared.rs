@@ -81,6 +81,7 @@ impl Deliveries {
             self.bytes -= size(&delivery);
             taken.push(delivery);
         }
+
         self.full_since = (self.bytes >= READ_AHEAD_BYTES_MAX).then(Instant::now);
         taken
     }
@@ -91,6 +92,7 @@ impl Deliveries {
             self.discarded[usize::from(delivery.acknowledgement.is_some())] += 1;
             return;
         }
+
         self.bytes += size(&delivery);
         self.queue.push_back(delivery);
         self.full_since = (self.bytes >= READ_AHEAD_BYTES_MAX).then(Instant::now);
@@ -183,6 +185,7 @@ impl State {
                 return Err(peer.error("sent an unexpected packet").into());
             }
         }
+
         self.active_at = Some(Instant::now());
         Ok(())
     }
@@ -204,24 +207,30 @@ impl Channel {
                 let mut state = self.state.lock();
                 let now = Instant::now();
                 state.failure.clone().map_or(Ok(()), Err)?;
+
                 while let Some(packet) = connection.decode()? {
                     state.dispatch(packet, &connection.peer)?;
                 }
+
                 if mem::replace(&mut undecoded, connection.undecoded_bytes()) < connection.undecoded_bytes() {
                     state.active_at = Some(now);
                 }
+
                 if now >= ping_due {
                     state.ping();
                     ping_due = now + connection.peer.ping_interval();
                 }
+
                 connection.output.unsplit(mem::take(&mut state.output));
                 state.is_flushed = connection.is_flushed();
+
                 match state.deliveries.full_since {
                     Some(_) if state.upload_timeout.is_none() => (false, ping_due),
                     Some(since) if !state.deliveries.is_stalled() => (false, ping_due.min(since + STALL_TIMEOUT)),
                     _ => (true, ping_due),
                 }
             };
+
             self.wake_users.notify_waiters();
             tokio::select! {
                 biased;
@@ -261,6 +270,7 @@ impl SharedConnection {
             let Err(failure) = driven.drive(connection).await;
             driven.fail(failure);
         });
+
         SharedConnection { peer, number, channel, turn: AsyncMutex::new(()), _task: task }
     }
 
@@ -295,9 +305,11 @@ impl SharedConnection {
                 state.failure.clone().map_or(Ok(()), Err)?;
                 deadline(&state)
             };
+
             if Instant::now() >= due {
                 return Ok(false);
             }
+
             let _ = timeout_at(due, changed).await;
         }
     }
@@ -315,9 +327,11 @@ impl SharedConnection {
             let unread = state.deliveries.full_since.map_or(Duration::ZERO, |_| STALL_TIMEOUT);
             silent_since + unread + state.upload_timeout.unwrap_or(timeout)
         };
+
         if self.wait_until(deadline, condition).await? {
             return Ok(());
         }
+
         self.channel.fail(self.peer.timed_out(packet).into());
         self.ensure_open()
     }

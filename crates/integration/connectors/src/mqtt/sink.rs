@@ -140,12 +140,15 @@ impl MqttSink {
             failures_in_a_row: 0,
             error: None,
         };
+
         loop {
             if transfer.error.is_none() && Instant::now() < stop_at {
                 self.fill_window(publisher, &mut transfer);
             }
+
             let Some(largest) = transfer.in_flight.values().map(|(_, bytes)| *bytes).max() else { break };
             publisher.set_timeout(transfer_timeout(publisher.connection.peer.timeout, largest));
+
             match publisher.acknowledgements().await {
                 Ok(all) => {
                     for (id, code) in all {
@@ -158,6 +161,7 @@ impl MqttSink {
                 }
             }
         }
+
         transfer.pipeline.finish(transfer.error)
     }
 
@@ -168,6 +172,7 @@ impl MqttSink {
             MqttVersion::V5 => peer.limits.receive_maximum.min(IN_FLIGHT_MAX),
             MqttVersion::V311 => IN_FLIGHT_MAX_V311,
         };
+
         let mut bytes: usize = transfer.in_flight.values().map(|(_, bytes)| *bytes).sum();
         while transfer.in_flight.len() < window
             && bytes < IN_FLIGHT_BYTES_MAX
@@ -190,9 +195,11 @@ impl MqttSink {
         if self.skips_known_topics && connection.update(|state| state.retained.contains(&topic)) {
             return Err(RecordOutcome::Delivered);
         }
+
         let retain = record.record.message.retain && !self.settings.clear_retain;
         let message = Outgoing::of_record(connection.peer.version, record, topic, retain, record.remaining_expiry_s()?)
             .map_err(RecordOutcome::Rejected)?;
+
         match self.loops.observe(record) {
             Some(Loop::Detected) => return Err(RecordOutcome::Rejected(LOOP_REASON.to_owned())),
             Some(Loop::Paused) => return Err(RecordOutcome::Unavailable(PAUSE_REASON.to_owned())),
@@ -204,10 +211,12 @@ impl MqttSink {
             }
             _ => {}
         }
+
         let mut limits = connection.peer.limits;
         if let Some(limit) = self.settings.packet_bytes_max {
             limits.packet_bytes = limits.packet_bytes.min(limit as usize);
         }
+
         publisher.publish(message, limits).map_err(RecordOutcome::Rejected)
     }
 
@@ -215,6 +224,7 @@ impl MqttSink {
         let Some((index, _)) = transfer.in_flight.remove(&id) else { return };
         let record = &transfer.batch[index];
         self.suspects.remove(&record.topic);
+
         if code < reason::FAILURE_MIN {
             if record.record.message.retain && self.settings.resend_retained {
                 connection.update(|state| state.retained.insert(&self.settings.prefixes.apply(&record.topic)));
@@ -222,12 +232,14 @@ impl MqttSink {
             transfer.failures_in_a_row = 0;
             return transfer.settle(index, RecordOutcome::Delivered);
         }
+
         let topic = self.settings.prefixes.apply(&record.topic);
         let error = connection.peer.error(format!(
             "refused a message: {}. The topic is {}",
             reason::describe(code),
             quoted(&topic)
         ));
+
         let outcome = match code {
             reason::NOT_AUTHORIZED if is_event_topic(&topic) => RecordOutcome::Rejected(
                 error.message + ", which brokers reserve; give the sink a topic such as bridge/${topic}",
@@ -292,6 +304,7 @@ fn repeat_overtakers(batch: &[SinkRecord], outcomes: &mut [RecordOutcome]) {
         if has_overtaken && *outcome == RecordOutcome::Delivered {
             *outcome = RecordOutcome::Unsettled;
         }
+
         if !outcome.is_settled() {
             waiting.insert(key);
             if retain {
@@ -314,11 +327,14 @@ impl Sink for MqttSink {
             Ok(connection) => connection,
             Err(error) => return BatchOutcome::failed(error),
         };
+
         if batch.iter().any(is_from_bridge) {
             self.resolve_broker(&connection).await;
         }
+
         let publisher = connection.publisher().await;
         let peer = &connection.peer;
+
         // Only an MQTT 5 PUBACK can refuse one message while the connection, and the next message, continue.
         let is_strict = self.settings.strict_order && peer.version == MqttVersion::V5 && peer.limits.supports_qos_1;
         let mut records = Vec::new();
@@ -330,6 +346,7 @@ impl Sink for MqttSink {
             let outcome = self.transfer(&publisher, part, exclusive, stop_at).await;
             let is_last =
                 part.len() == rest.len() || outcome.settled() < part.len() || connection.ensure_open().is_err();
+
             records.extend(outcome.records);
             if is_last {
                 repeat_overtakers(batch, &mut records);

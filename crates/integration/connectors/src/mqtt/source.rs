@@ -93,8 +93,10 @@ impl MqttSource {
         };
         self.connection = Some(connection.clone());
         connection.ensure_open()?;
+
         if Instant::now() >= self.resubscribe_at {
             self.resubscribe_at = Instant::now() + RESUBSCRIBE_INTERVAL;
+
             let version = connection.peer.version;
             let is_bridge = self.settings.bridge;
             for (id, filter) in (1..).zip(&self.settings.filters) {
@@ -105,9 +107,11 @@ impl MqttSource {
                 }
             }
         }
+
         if is_new && connection.peer.session_present {
             self.unsubscribe_removed(&connection).map_err(ConnectorError::new)?;
         }
+
         Ok(connection)
     }
 
@@ -121,12 +125,14 @@ impl MqttSource {
             connection.update(|state| codec::unsubscribe(version, filter, id, &mut state.output))?;
             self.cleanup.insert(id, Some(filter.clone()));
         }
+
         // A broker that identifies a subscription without its share name has now removed the new one.
         let is_affected = |filter: &&String| removed.iter().any(|old| unshared(old) == unshared(filter));
         for (filter, id) in self.settings.filters.iter().filter(is_affected).zip(ids) {
             connection.update(|state| codec::subscribe(version, filter, id, is_bridge, &mut state.output))?;
             self.cleanup.insert(id, None);
         }
+
         Ok(())
     }
 
@@ -139,12 +145,15 @@ impl MqttSource {
                 }
                 continue;
             }
+
             if !self.subscribing.remove(&id) {
                 return Err(connection.peer.error("sent an unexpected SUBACK"));
             }
+
             if self.subscribing.is_empty() {
                 self.history.finish_subscribing();
             }
+
             let filter = &self.settings.filters[usize::from(id) - 1];
             self.refused.remove(&id);
             if code >= reason::FAILURE_MIN {
@@ -155,6 +164,7 @@ impl MqttSource {
                 tracing::warn!(source, filter, "the broker granted only QoS 0; messages can be lost");
             }
         }
+
         self.refused.values().next().filter(|_| self.is_refused()).cloned().map_or(Ok(()), Err)
     }
 
@@ -169,6 +179,7 @@ impl MqttSource {
             connection.close("the source was blocked, and the broker must send its messages again");
             connection.ensure_open()?;
         }
+
         let mut batch = Vec::new();
         for delivery in connection.update(|state| state.deliveries.take(BATCH_RECORDS_MAX, BATCH_BYTES_MAX)) {
             let is_skipped = self.skips(&connection.peer, &delivery);
@@ -181,8 +192,10 @@ impl MqttSource {
                 Some(packet) if self.unacknowledged.len() < UNACKNOWLEDGED_MAX => self.unacknowledged.push(packet),
                 Some(_) => return Err(connection.peer.error("sent more messages than it has packet ids")),
             }
+
             batch.extend((!is_skipped).then_some(delivery.record));
         }
+
         Ok(batch)
     }
 
@@ -193,6 +206,7 @@ impl MqttSource {
             .user
             .iter()
             .any(|(name, value)| name == VIA_PROPERTY && value.starts_with(&self.echo_prefix));
+
         // MQTT 3.1.1 answers every SUBSCRIBE with the retained messages, and sets the flag only on those,
         // except for a bridge.
         let is_replay = peer.version == MqttVersion::V311 && !peer.is_bridge && record.retain && !delivery.duplicate;
@@ -201,6 +215,7 @@ impl MqttSource {
                 .as_ref()
                 .is_some_and(|earlier| !earlier.iter().any(|filter| may_match(filter, &record.topic)))
         };
+
         // The session may still have the subscriptions of earlier settings, and MQTT cannot list them.
         let is_wanted = || self.settings.filters.iter().any(|filter| may_match(filter, &record.topic));
         is_echo || (peer.session_present && ((is_replay && !is_first_copy()) || !is_wanted()))
@@ -225,6 +240,7 @@ impl Source for MqttSource {
             if !batch.is_empty() {
                 return Ok(batch);
             }
+
             if !self.subscribing.is_empty() {
                 connection.wait_for("SUBACK", has_input).await?;
             } else if Instant::now() < idle_at {
@@ -273,6 +289,7 @@ fn may_match(filter: &str, topic: &str) -> bool {
     if filter.starts_with('$') && !LITERAL_ROOTS.iter().any(|root| filter.starts_with(root)) {
         return true;
     }
+
     let mut levels = topic.split('/');
     for pattern in filter.split('/') {
         if pattern == "#" {
@@ -282,6 +299,7 @@ fn may_match(filter: &str, topic: &str) -> bool {
             return false;
         }
     }
+
     levels.next().is_none()
 }
 

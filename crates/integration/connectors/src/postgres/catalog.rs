@@ -146,6 +146,7 @@ pub(super) async fn find_or_create(
         }
         result => result?,
     };
+
     if results[1].rows.is_empty() && may_create {
         match transaction.query(&[CREATION_LOCK.into(), create_statement(&name, settings).as_str().into()]).await {
             Err(Error::Server(error)) => return Err(explain_setup(transaction, &name, settings, &error).await?),
@@ -153,10 +154,12 @@ pub(super) async fn find_or_create(
         };
         results = transaction.query(&describe).await?;
     }
+
     if results[1].rows.is_empty() {
         let advice = "create it, or check its schema; a name with capitals needs double quotes";
         return Err(Failure(format!("the table {name} does not exist; {advice}")));
     }
+
     Ok(Table { name, columns: columns_of(&results[1]), version: results.remove(0) })
 }
 
@@ -174,6 +177,7 @@ async fn explain_setup(
         Some(table) => TableName::parse(table)?.to_string(),
         None => format!("{}rollcall_positions", schema.map(|schema| format!("{schema}.")).unwrap_or_default()),
     };
+
     let mut sql = Vec::new();
     sql.extend(
         schema.map(|name| format!("CREATE SCHEMA IF NOT EXISTS {name}; GRANT USAGE ON SCHEMA {name} TO {role}")),
@@ -181,11 +185,13 @@ async fn explain_setup(
     sql.push(create_statement(name, settings));
     sql.push(format!("GRANT SELECT, INSERT, UPDATE ON {name} TO {role}"));
     sql.push(position_table::setup_statements(&positions, role));
+
     Ok(Failure(format!("cannot create the table: {error}. An administrator can run: {}", sql.join("; "))))
 }
 
 fn columns_of(rows: &Rows) -> Vec<Column> {
     let is = |row, flag| rows.get(row, flag) == Some("t");
+
     // A flag that no column has shows nothing: a view may have an insert trigger, and a missing grant has its own error.
     let required =
         ["is_granted", "is_updatable"].map(|flag| (0..rows.rows.len()).any(|row| is(row, flag)).then_some(flag));
@@ -205,6 +211,7 @@ fn columns_of(rows: &Rows) -> Vec<Column> {
             && !is(row, "is_serial")
             && required.into_iter().flatten().all(|flag| is(row, flag)),
     };
+
     (0..rows.rows.len()).map(column).collect()
 }
 

@@ -55,6 +55,7 @@ impl ColumnType {
             "text" | "varchar" | "bpchar" | "citext" => Kind::Text,
             _ => Kind::Other,
         };
+
         ColumnType { kind, is_array }
     }
 
@@ -105,6 +106,7 @@ impl ColumnType {
             Kind::Timestamp => time_with_offset(text.trim()).map(|time| time.to_string()),
             _ => None,
         };
+
         Parameter::Text(converted.unwrap_or_else(|| text.to_owned()))
     }
 
@@ -114,6 +116,7 @@ impl ColumnType {
             if json.starts_with('[') && self.kind != Kind::Json {
                 return self.array(json, inner);
             }
+
             Ok(match (ColumnType { is_array: false, ..self }).convert_json(json)? {
                 Parameter::Null => "NULL".to_owned(),
                 Parameter::Text(text) => format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")),
@@ -122,6 +125,7 @@ impl ColumnType {
                 }
             })
         };
+
         Ok(format!("{{{}}}", json::elements(json).map(element).collect::<Result<Vec<_>, _>>()?.join(",")))
     }
 }

@@ -35,10 +35,12 @@ impl Login {
         if url.has_several_hosts() {
             url.target_session = TargetSession::ReadWrite;
         }
+
         let mode = url.effective_ssl_mode(self.tls.is_some());
         let settings = self.tls.clone().unwrap_or_default();
         let verification = Verification::new(mode >= SslMode::VerifyCa, mode == SslMode::VerifyFull);
         let tls = (mode != SslMode::Disable).then(|| context.tls_with_verification(&settings, verification));
+
         Ok(Config {
             user: self.username.clone().or(url.user.clone()).unwrap_or_default(),
             password: self.password.as_ref().map(|secret| context.reveal(secret)).transpose()?,
@@ -78,6 +80,7 @@ impl Database {
         let mut database = Database::private(settings, context);
         let mut shared = SHARED.lock();
         shared.retain(|other| other.strong_count() > 0);
+
         for other in shared.iter().filter_map(Weak::upgrade) {
             if other.login == database.login && other.context.secrets_dir == database.context.secrets_dir {
                 if other.context.name == database.context.name {
@@ -86,6 +89,7 @@ impl Database {
                 database.slots = other.slots.sibling();
             }
         }
+
         let database = Arc::new(database);
         shared.push(Arc::downgrade(&database));
         database

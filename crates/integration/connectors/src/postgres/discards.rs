@@ -56,20 +56,24 @@ pub(super) fn checked_cells(
     let cells = mapping.cells_of(&fields)?;
     let read = fields.read.get();
     let lacks_field = cells.contains(&None);
+
     // A list of columns that are all filled omits the rest on purpose.
     let may_omit = !mapping.is_by_name && !lacks_field;
     if read.whole_output {
         return Ok((cells, None));
     }
+
     if fields.is_trusted {
         return Ok((cells, of_output(mapping, outputs, &fields, may_omit)));
     }
+
     let names = fields.output.iter().map(|(name, _)| &**name);
     let has_values = if fields.output.is_empty() { !payload.is_empty() } else { !names.clone().all(is_replaceable) };
     let is_unused = !read.any_field && has_values && !may_omit;
     if is_unused && lacks_field && json.is_empty() && payload.trim_ascii_start().starts_with(b"{") {
         return Err(INVALID_JSON.to_owned());
     }
+
     let wanted = names.filter(|name| if mapping.is_by_name { known_columns.is_removed(name) } else { lacks_field });
     let cause = if is_unused { Some(unused_payload(mapping)) } else { without_column(mapping, wanted) };
     Ok((cells, cause))
@@ -77,15 +81,18 @@ pub(super) fn checked_cells(
 
 fn of_output(mapping: &Mapping, outputs: &NamedOutputs, fields: &Fields<'_>, may_omit: bool) -> Option<String> {
     let is_event = is_event_topic(&fields.record.message.topic);
+
     // A pending record may have the names of an earlier statement. An event may have passed unchanged.
     let are_all_named = mapping.has_json_template || (outputs.is_complete && !is_event);
     let values = || fields.output.iter().filter(|(_, value)| *value != "null");
+
     let is_marker = |name: &str, value: &str| name.ends_with(ENCODING_SUFFIX) && value == "\"base64\"";
     let names = values().filter(|(name, value)| !is_marker(name, value)).map(|(name, _)| &**name);
     let named = names.filter(|name| *name != "payload" && (are_all_named || outputs.names.contains(*name)));
     if !may_omit && let Some(cause) = without_column(mapping, named) {
         return Some(cause);
     }
+
     let has_reading = values().any(|(name, _)| name != "payload" && outputs.from_payload.contains(&**name));
     let is_unused = match json::member(&fields.output, "payload") {
         _ if is_event => false,
@@ -98,6 +105,7 @@ fn of_output(mapping: &Mapping, outputs: &NamedOutputs, fields: &Fields<'_>, may
             outputs.is_complete && !has_reading && (outputs.always_reads_payload || has_null())
         }
     };
+
     is_unused.then(|| unused_payload(mapping))
 }
 
@@ -108,6 +116,7 @@ pub(super) fn of_rules(mapping: &Mapping, outputs: &NamedOutputs) -> Option<Stri
         let is_of_message = matches!(column.field.keys.as_slice(), [name] if is_built_in(&name.to_ascii_lowercase()));
         is_of_message || column.field.is_variable || column.is_client_id || has_output(column)
     };
+
     let is_full = mapping.columns.iter().all(is_filled);
     let has_payload = outputs.names.contains("payload");
     let takes_all =
@@ -115,6 +124,7 @@ pub(super) fn of_rules(mapping: &Mapping, outputs: &NamedOutputs) -> Option<Stri
     if takes_all || (!mapping.is_by_name && (is_full || has_payload || !outputs.is_complete)) {
         return None;
     }
+
     // The fields of `payload` may fill the remaining columns.
     without_column(mapping, outputs.names.iter().map(String::as_str).filter(|name| *name != "payload" || is_full))
 }
@@ -133,6 +143,7 @@ fn without_column<'a>(mapping: &Mapping, outputs: impl Iterator<Item = &'a str> 
         let other = column.field.keys.first().filter(|key| key.as_str() != name && key.eq_ignore_ascii_case(name));
         other.is_some_and(|key| outputs.clone().any(|output| output == key.as_str()))
     };
+
     let has_column =
         |name: &str| mapping.columns.iter().any(|column| takes(column, name) && !prefers_other(column, name));
     let unused = outputs.clone().filter(|name| !has_column(name));

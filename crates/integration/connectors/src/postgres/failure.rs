@@ -90,6 +90,7 @@ impl From<Error> for Failure {
             LOCK_NOT_AVAILABLE => "; another session has locked the table or a row",
             _ => "",
         };
+
         Failure(format!("{error}{advice}"))
     }
 }

@@ -64,12 +64,14 @@ impl<'a> Fields<'a> {
             let inner = || self.of_inner_payload(rest);
             return if self.is_trusted && !path.is_variable { inner().or_else(outer) } else { outer().or_else(inner) };
         }
+
         let output = || self.of_output(&path.keys);
         let message = || self.of_message(name, rest);
         let found = match !path.is_variable && (self.is_trusted || is_replaceable(name)) {
             true => output().or_else(message),
             false => message().or_else(output),
         };
+
         found.or_else(|| self.of_inner_payload(&path.keys))
     }
 

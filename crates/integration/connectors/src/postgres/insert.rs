@@ -37,6 +37,7 @@ impl Row {
 pub(super) fn order<'a>(mapping: &Mapping, rows: &'a [Row]) -> Vec<&'a Row> {
     let mut ordered = Vec::from_iter(rows);
     let mut counts = BTreeMap::new();
+
     // With a generated key column, rows that differ here may still have the same key.
     if !mapping.key.is_empty() && mapping.key.len() == mapping.key_names.len() {
         let rank = |row: &'a Row| {
@@ -45,6 +46,7 @@ pub(super) fn order<'a>(mapping: &Mapping, rows: &'a [Row]) -> Vec<&'a Row> {
         };
         ordered = rows.iter().map(rank).collect::<BTreeMap<_, _>>().into_values().collect();
     }
+
     ordered
 }
 
@@ -59,10 +61,12 @@ pub(super) fn split<'a>(mapping: &Mapping, mut rows: &'a [&'a Row]) -> Vec<&'a [
             mapping.key_names.is_empty()
                 || ((!mapping.is_by_name || row.has_same_columns(first)) && keys.insert(row.key(mapping)))
         };
+
         let (part, rest) = rows.split_at(rows.iter().copied().take(rows_max).take_while(fits).count());
         parts.push(part);
         rows = rest;
     }
+
     parts
 }
 
@@ -84,6 +88,7 @@ pub(super) fn upsert(mapping: &Mapping, rows: &[&Row], existing: Existing) -> St
     let names: Vec<_> = columns.iter().map(|column| mapping.columns[*column].sql_name.as_str()).collect();
     let mut values = String::new();
     let mut parameters = Vec::with_capacity(rows.len() * columns.len());
+
     let kept = kept_columns(mapping, &names);
     for row in rows {
         let mut separator = if values.is_empty() { "(" } else { ",(" };
@@ -98,14 +103,17 @@ pub(super) fn upsert(mapping: &Mapping, rows: &[&Row], existing: Existing) -> St
                 }
             }
         }
+
         if !kept.is_empty() {
             let condition = key_condition(mapping, row, &mut parameters);
             for name in &kept {
                 let _ = write!(values, ",(SELECT {name} FROM {} WHERE {condition})", mapping.table.name);
             }
         }
+
         values.push(')');
     }
+
     let list = names.iter().copied().chain(kept.iter().map(String::as_str)).collect::<Vec<_>>().join(",");
     let table = &mapping.table.name;
     let conflict = on_conflict(mapping, &names, existing);
@@ -133,6 +141,7 @@ fn key_condition(mapping: &Mapping, row: &Row, parameters: &mut Vec<Parameter>) 
             mapped.column.equality.condition(&mapped.sql_name, parameters.len())
         }
     };
+
     mapping.key.iter().map(comparison).collect::<Vec<_>>().join(" AND ")
 }
 
@@ -141,11 +150,13 @@ fn on_conflict(mapping: &Mapping, names: &[&str], existing: Existing) -> String 
     if key.is_empty() {
         return String::new();
     }
+
     let updated = names.iter().filter(|name| !mapping.key_names.iter().any(|key| key == *name));
     let updates = updated.map(|name| format!("{name} = excluded.{name}")).collect::<Vec<_>>().join(",");
     if updates.is_empty() || existing == Existing::Keep {
         return format!(" ON CONFLICT ({key}) DO NOTHING");
     }
+
     let version = mapping.version_name.as_ref().filter(|_| existing == Existing::UpdateUnlessNewer);
     let condition = version.map(|name| format!(" WHERE t.{name} IS NULL OR t.{name} <= excluded.{name}"));
     format!(" ON CONFLICT ({key}) DO UPDATE SET {updates}{}", condition.unwrap_or_default())

@@ -44,6 +44,7 @@ impl Mapping {
         let key_names = settings.upsert_key.iter().map(sql_name).collect::<Result<Vec<_>, _>>()?;
         let version_name = settings.upsert_version.as_ref().map(sql_name).transpose()?;
         settings.online_column.as_ref().map(sql_name).transpose()?;
+
         let mut configured = Vec::new();
         for (name, field) in &settings.columns {
             if table.column(name)?.is_generated {
@@ -51,6 +52,7 @@ impl Mapping {
             }
             configured.push((sql_name(name)?, FieldPath::parse(field)?));
         }
+
         let is_by_name = configured.is_empty();
         let map = |column: &Column| {
             let sql_name = quote_identifier(&column.name);
@@ -62,6 +64,7 @@ impl Mapping {
                 }
                 None => return None,
             };
+
             let is_required = version_name.as_ref() == Some(&sql_name) && !column.has_default;
             let writes_null = column.has_default && column.is_nullable && !is_needed;
             let is_client_id = column.name.eq_ignore_ascii_case("client_id")
@@ -69,10 +72,12 @@ impl Mapping {
                 && configured.iter().all(|(name, _)| *name != sql_name);
             Some(MappedColumn { sql_name, column: column.clone(), field, is_required, writes_null, is_client_id })
         };
+
         let columns: Vec<_> = table.columns.iter().filter_map(map).collect();
         if columns.is_empty() {
             return Err(Failure(format!("the database fills every column of {}; set columns", table.name)));
         }
+
         let key = (0..columns.len()).filter(|index| key_names.contains(&columns[*index].sql_name)).collect();
         let has_json_template = settings.has_json_template;
         Ok(Mapping { table, columns, key_names, key, version_name, is_by_name, has_json_template })
@@ -97,19 +102,23 @@ impl Mapping {
             } else {
                 fields.get(&mapped.field)
             };
+
             let cell = value.map(|value| mapped.column.value_type.convert(&value)).transpose();
             let cell = cell.map_err(|problem| format!("column {}: {problem}", mapped.sql_name))?;
             if mapped.is_required && matches!(cell, None | Some(Parameter::Null)) {
                 return Err(format!("column {}: the record has no value for upsert_version", mapped.sql_name));
             }
+
             cells.push(cell);
         }
+
         if cells.iter().all(Option::is_none) {
             return Err(format!(
                 "the record has no field for any column of {}; check the rule and columns",
                 self.table.name
             ));
         }
+
         Ok(cells)
     }
 }

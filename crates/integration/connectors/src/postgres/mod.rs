@@ -94,6 +94,7 @@ pub async fn unused_outputs(
     if outputs.names.is_empty() {
         return Ok(None);
     }
+
     let database = Database::shared(settings, context);
     let _turn = database.check_turn().await;
     let mut transaction = database.transaction(timeout_of(settings)).await?;
@@ -114,6 +115,7 @@ pub async fn skip(
         transaction.begin([]).await?;
         let positions = PositionTable::find_or_create(&mut transaction, settings).await?;
         transaction.commit([]).await?;
+
         let stream = stream_of(record);
         let batch = slice::from_ref(record);
         let (mut position, _) = positions.lock(&mut transaction, &stream, &[record.sequence], []).await?;
@@ -122,8 +124,10 @@ pub async fn skip(
             position.settle(record, Some(reason));
             transaction.commit(positions.store(&stream, position)).await?;
         }
+
         Ok(earlier != RecordOutcome::Delivered)
     };
+
     let result = result.await;
     transaction.finish(result).await
 }
@@ -147,6 +151,7 @@ impl Tables {
             Err(Error::Server(error)) if is_due_to_row(&error) => transaction.query(&["ROLLBACK TO plan".into()]).await,
             result => result,
         }?;
+
         Ok(Tables { mapping, positions })
     }
 
@@ -196,6 +201,7 @@ impl PostgresSink {
         if let Some(last) = outcomes.iter().rposition(|outcome| *outcome == RecordOutcome::Delivered) {
             *self.database.accepted.lock() = Some(batch[last].record.clone());
         }
+
         for (record, outcome) in batch.iter().zip(outcomes) {
             if outcome.is_settled() {
                 self.committed_before = self.committed_before.max(record.sequence + 1);
@@ -222,6 +228,7 @@ impl PostgresSink {
                 None => Tables::open(transaction, &self.settings).await?,
             };
             self.known_columns.observe(&tables.mapping);
+
             let table = &tables.mapping.table;
             let (mut position, [version]) =
                 tables.positions.lock(transaction, &stream, &sequences, [table.version_query()]).await?;
@@ -229,15 +236,19 @@ impl PostgresSink {
                 transaction.roll_back().await?;
                 continue;
             }
+
             let records = std::mem::replace(&mut self.committed_before, position.next).saturating_sub(position.next);
             if records > 0 {
                 tracing::warn!(stream, records, "the database has lost committed records");
             }
+
             let earlier = position.outcomes(batch);
             position.forget(&self.discarded);
+
             let store = |outcomes: &[RecordOutcome]| {
                 tables.positions.store(&stream, position.after(batch, outcomes, self.removed_before))
             };
+
             let mapping = &tables.mapping;
             let mut rows =
                 Batch { records: batch, outputs: &outputs, known_columns: &self.known_columns, discards: Vec::new() };
@@ -248,10 +259,12 @@ impl PostgresSink {
                     write::write_singly(transaction, mapping, &mut rows, accepted.as_ref(), earlier, store).await
                 }
             };
+
             let needs_single_rows = |error: &ServerError| match is_due_to_lock(error) {
                 true => mapping.is_upsert(),
                 false => matches!(attempt, Attempt::Together) && may_be_due_to_row(error),
             };
+
             let outcomes = match written {
                 Err(Error::Server(error)) if needs_single_rows(&error) => {
                     self.writer = Writer::default();
@@ -264,6 +277,7 @@ impl PostgresSink {
                 }
                 result => result?,
             };
+
             self.report_discards(rows.discards, &outcomes);
             self.tables = Some(tables);
             self.discarded.clear();
@@ -271,6 +285,7 @@ impl PostgresSink {
             transaction.note_written();
             return Ok(Some(outcomes));
         }
+
         Err("the columns of the table keep changing".into())
     }
 }
@@ -299,6 +314,7 @@ impl Sink for PostgresSink {
             self.committed_before = 0;
             self.discarded.clear();
         }
+
         self.removed_before = sequence;
         self.discarded = self.discarded.split_off(&sequence);
     }
@@ -325,6 +341,7 @@ impl Sink for PostgresSink {
                     }
                     continue;
                 }
+
                 match (transaction.finish(result).await?, attempt) {
                     (Some(outcomes), _) => return Ok(outcomes),
                     // The next attempt opens the tables again, which fails if a whole table is locked or unusable.
@@ -332,8 +349,10 @@ impl Sink for PostgresSink {
                     (None, Attempt::Singly) => break,
                 }
             }
+
             Err(ConnectorError::new("another session has locked the sink's row in the position table"))
         };
+
         sent.await.map_or_else(BatchOutcome::failed, |records| BatchOutcome { records, error: None })
     }
 }

@@ -65,27 +65,32 @@ impl Position {
     pub(super) fn unload(&mut self) -> BTreeMap<u64, Page> {
         let mut loaded = std::mem::take(&mut self.loaded);
         loaded.retain(|number, _| self.pages.contains(number));
+
         let entries = self.gaps.len() + self.rejected.values().map(BTreeSet::len).sum::<usize>();
         let first_new = if self.pages.is_empty() { 0 } else { self.pages.end };
         let new = first_new..if entries > ENTRIES_MAX { self.next / PAGE_SEQUENCES } else { 0 };
         let page_of = |sequence: u64| {
             Some(sequence / PAGE_SEQUENCES).filter(|number| new.contains(number) || loaded.contains_key(number))
         };
+
         let mut pages: BTreeMap<_, _> = loaded.keys().map(|number| (*number, Page::default())).collect();
         self.gaps.retain(|start, end| {
             let Some(number) = page_of(*start).filter(|_| *end - start <= PAGE_SEQUENCES) else { return true };
             pages.entry(number).or_default().gaps.insert(*start, *end);
             false
         });
+
         for (reason, sequences) in &self.rejected {
             for (number, sequence) in sequences.iter().filter_map(|one| Some((page_of(*one)?, *one))) {
                 pages.entry(number).or_default().rejected.entry(reason.clone()).or_default().insert(sequence);
             }
         }
+
         self.retain_rejected(|sequence| page_of(sequence).is_none());
         for &number in pages.keys().filter(|number| new.contains(number)) {
             self.pages = if self.pages.is_empty() { number } else { self.pages.start }..number + 1;
         }
+
         pages.retain(|number, page| loaded.get(number) != Some(page));
         pages
     }
@@ -107,6 +112,7 @@ impl Position {
             self.gaps.retain(|start, _| *start < next);
             self.retain_rejected(|sequence| sequence < next);
         }
+
         batch.iter().map(|record| self.outcome(record.sequence)).collect()
     }
 
@@ -132,8 +138,10 @@ impl Position {
         if self.is_settled(sequence) {
             return;
         }
+
         self.mark_settled(sequence);
         self.newest_ms = self.newest_ms.max(record.record.id.time().unix_ms());
+
         if let Some(reason) = rejection {
             // The database must accept this text in any encoding.
             let reason = reason.replace(|one| !matches!(one, ' '..='~'), "?");
@@ -163,9 +171,11 @@ impl Position {
     pub(super) fn after(&self, batch: &[SinkRecord], outcomes: &[RecordOutcome], removed_before: u64) -> Self {
         let mut position = self.clone();
         position.retain_rejected(|sequence| sequence >= removed_before);
+
         for (record, outcome) in batch.iter().zip(outcomes).filter(|(_, outcome)| outcome.is_settled()) {
             position.settle(record, if let RecordOutcome::Rejected(reason) = outcome { Some(reason) } else { None });
         }
+
         position.gaps.retain(|_, end| *end > removed_before);
         position.retain_pages((removed_before / PAGE_SEQUENCES).saturating_sub(1)..u64::MAX);
         position
@@ -188,6 +198,7 @@ mod tests {
         let stored = r#"{"next":4,"newest_ms":9,"gaps":{"1":2},"rejected":{"why":[2]}}"#;
         let position: Position = serde_json::from_str(stored).unwrap();
         let written = RecordOutcome::Delivered;
+
         let new = RecordOutcome::Unsettled;
         let expected = [written.clone(), new.clone(), RecordOutcome::Rejected("why".into()), written, new];
         assert_eq!([0, 1, 2, 3, 4].map(|sequence| position.outcome(sequence)), expected);

@@ -73,15 +73,18 @@ impl PositionTable {
         if chosen.get(0, "found").is_none() {
             chosen = transaction.query(&find).await?.remove(1);
         }
+
         let [name, role] = ["name", "role"].map(|column| chosen.get(0, column).unwrap_or_default());
         let upsert = format!(
             "INSERT INTO {name} (stream, position, updated_at) VALUES ($1, $2, now()) \
              ON CONFLICT (stream) DO UPDATE SET position = excluded.position, updated_at = excluded.updated_at"
         );
+
         let create = format!("CREATE TABLE IF NOT EXISTS {name} {COLUMNS}");
         let mut statements = Vec::from_iter(chosen.get(0, "found").is_none().then(|| create.as_str().into()));
         statements.push(statement(&format!("EXPLAIN {upsert}"), ["", "{}"]));
         statements.push(statement(&format!("EXPLAIN DELETE FROM {name}"), []));
+
         match transaction.query(&statements).await {
             Ok(_) => Ok(PositionTable {
                 name: name.to_owned(),
@@ -106,6 +109,7 @@ impl PositionTable {
     ) -> Result<(Position, [Rows; N]), Failure> {
         let mut statements = vec![statement(LOCK, [stream]), self.get(stream)];
         statements.extend(more);
+
         let results = match transaction.begin(statements.clone()).await {
             // A stream has one writer, so the holder is a paused leader or a lost connection.
             Err(Error::Server(error)) if error.code == LOCK_NOT_AVAILABLE => {
@@ -114,6 +118,7 @@ impl PositionTable {
             }
             result => result?,
         };
+
         let mut position: Position = parse(stream, &results[1])?;
         let numbers = position.pages_for(sequences);
         if !numbers.is_empty() {
@@ -123,6 +128,7 @@ impl PositionTable {
                 position.load(number, parse(stream, &row)?);
             }
         }
+
         Ok((position, std::array::from_fn(|index| results[2 + index].clone())))
     }
 
@@ -133,6 +139,7 @@ impl PositionTable {
             let [start, end] = [pages.start, pages.end].map(|number| page_key(stream, number));
             statements.push(statement(&format!("DELETE FROM {name} WHERE {IS_IN_PAGE_RANGE}"), [&start, &end]));
         }
+
         for (number, page) in position.unload() {
             let key = page_key(stream, number);
             statements.push(if page == Page::default() {
@@ -141,6 +148,7 @@ impl PositionTable {
                 self.set(&key, &json!(page).to_string())
             });
         }
+
         statements.push(self.set(stream, &json!(position).to_string()));
         statements
     }

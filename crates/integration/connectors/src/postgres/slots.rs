@@ -58,6 +58,7 @@ impl SinkSlots {
             Some(limit) => (Sizing::Fixed, limit.div_ceil(2), limit / 2),
             None => (Sizing::Sinks, REGULAR_SLOTS, RESERVED_SLOTS),
         };
+
         let regular = Pool::new(regular, sizing, config);
         let reserved = regular.overflow(reserved);
         let probation = Semaphore::new(PROBATION_SLOTS);
@@ -115,12 +116,14 @@ impl SinkSlots {
 
     async fn acquire_reserved(&self) -> (Vec<SemaphorePermit<'_>>, Permit<'_>) {
         self.login.regular.saturated().await;
+
         let mut permits = vec![permit(&self.reserved).await];
         let probation = *self.probation.lock();
         if let Some(Probation { since, backoff }) = probation {
             sleep_until(since + backoff).await;
             permits.push(permit(&self.login.probation).await);
         }
+
         (permits, self.login.reserved.permit().await)
     }
 }
@@ -138,10 +141,12 @@ impl Slot<'_> {
         if !self.is_reserved {
             return pending().await;
         }
+
         sleep_until(began + TIME_SLICE).await;
         while began.elapsed() < RESERVED_TIME_MAX && !self.is_contended() {
             sleep(TIME_SLICE).await;
         }
+
         self.sink.back_off();
     }
 
@@ -173,6 +178,7 @@ mod tests {
                 }
             });
         }
+
         sleep(TIME_SLICE * 120 / RESERVED_SLOTS as u32).await;
         for _ in 0..600 {
             sleep(Duration::from_millis(100)).await;

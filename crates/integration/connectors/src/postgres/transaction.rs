@@ -53,15 +53,18 @@ impl<'a> Transaction<'a> {
     /// Runs `first` in the same round trip, and returns its results.
     pub(super) async fn begin(&mut self, first: impl Into<Vec<Statement>>) -> Result<Vec<Rows>, Error> {
         let [lock, other] = [LOCK_TIMEOUT.min(self.timeout / 2), self.timeout].map(|one| one.as_millis().to_string());
+
         // At a stricter level, a position that is read after its lock could be outdated.
         let mut statements = vec!["BEGIN ISOLATION LEVEL READ COMMITTED".into(), statement(SETTINGS, [&lock, &other])];
         statements.extend(first.into());
+
         let mut results = self.query(&statements).await?;
         if results[1].get(0, "read_only") == Some("on") {
             // After a failover, a new connection may reach the primary.
             self.connection.close();
             return Err(Error::Connection("the database is read-only; use the address of the primary".to_owned()));
         }
+
         Ok(results.split_off(2))
     }
 

@@ -53,11 +53,13 @@ impl Writer {
         let mut parts = insert::split(mapping, &rows);
         let mut start =
             start_statements(transaction, if mapping.is_upsert() { ROW_LOCK_TIMEOUT } else { LOCK_TIMEOUT });
+
         if self.rejected == 0 {
             let mut statements = start;
             statements.extend(parts.iter().map(|part| insert::statement(mapping, part)));
             statements.push(transaction.lock_timeout(LOCK_TIMEOUT));
             statements.extend(store(&outcomes));
+
             match transaction.commit(statements).await {
                 Err(Error::Server(error)) if is_due_to_row(&error) && transaction.is_open() => {
                     start = vec![RESTART.into()]
@@ -67,17 +69,22 @@ impl Writer {
         } else if self.rejected > self.rows / DENSE_REJECTIONS_DIVISOR {
             parts = rows.chunks(1).collect();
         }
+
         let mut errors = try_parts(transaction, mapping, &parts, start, is_due_to_row).await?;
+
         // Each pass starts again, to keep the order. A row can make a later part fail, so the last one splits all parts.
         for splits_all in [false, true] {
             if parts.iter().zip(&errors).all(|(part, error)| part.len() == 1 || error.is_none()) {
                 break;
             }
+
             for (part, error) in std::mem::take(&mut parts).into_iter().zip(errors) {
                 parts.extend(part.chunks(if splits_all || error.is_some() { 1 } else { part.len() }));
             }
+
             errors = try_parts(transaction, mapping, &parts, vec![RESTART.into()], is_due_to_row).await?;
         }
+
         *self = Writer { rows: rows.len(), rejected: errors.iter().flatten().count() };
         commit_parts(transaction, mapping, &parts, errors, false, outcomes, store).await
     }
@@ -100,6 +107,7 @@ pub(super) async fn write_singly(
     let rows = new_rows(mapping, batch, &mut outcomes, |index| keys.insert(&records[index].key));
     let rows = insert::order(mapping, &rows);
     let parts = Vec::from_iter(rows.chunks(1));
+
     let start = start_statements(transaction, SKIP_LOCKED_TIMEOUT);
     let mut errors = try_parts(transaction, mapping, &parts, start, may_be_due_to_row).await?;
     let mut others_succeed = false;
@@ -109,10 +117,12 @@ pub(super) async fn write_singly(
         let probes = [accepted.filter(|_| !mapping.is_upsert()), untried.map(|(one, _)| &one.record)];
         others_succeed = errors.contains(&None) || accepts_any(transaction, mapping, probes).await?;
     }
+
     if others_succeed {
         // An outage may have ended between the failure and the success.
         errors = try_parts(transaction, mapping, &parts, vec![RESTART.into()], may_be_due_to_row).await?;
     }
+
     commit_parts(transaction, mapping, &parts, errors, others_succeed, outcomes, store).await
 }
 
@@ -146,6 +156,7 @@ async fn commit_parts(
             outcomes[part[0].index] = outcome_of(&error, reason(mapping, part[0], &error), others_succeed);
         }
     }
+
     let mut statements = vec!["ROLLBACK TO part".into(), transaction.lock_timeout(LOCK_TIMEOUT)];
     statements.extend(store(&outcomes));
     transaction.commit(statements).await?;
@@ -170,6 +181,7 @@ fn new_rows(
             Err(reason) => RecordOutcome::Rejected(reason),
         };
     }
+
     rows
 }
 

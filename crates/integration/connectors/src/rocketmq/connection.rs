@@ -111,25 +111,30 @@ impl Connection {
         let scheme = if settings.tls.is_some() { "https" } else { "http" };
         let mut endpoint = Endpoint::from_shared(format!("{scheme}://{}", settings.endpoint)).map_err(|_| invalid())?;
         endpoint = endpoint.initial_connection_window_size(RECEIVE_WINDOW_BYTES);
+
         if let Some(tls) = settings.tls {
             let tls = context.tls(tls)?;
             let mut config = ClientTlsConfig::new().domain_name(host);
             if let Some(identity) = tls.identity {
                 config = config.identity(Identity::from_pem(identity.chain, identity.key));
             }
+
             endpoint = endpoint
                 .tls_config_with_verifier(config, tls.verifier)
                 .map_err(|error| Failure::transport(&error).explain("set up TLS"))?;
         }
+
         let signer = match settings.access_key.zip(settings.secret_key) {
             Some((access_key, secret_key)) => Signer::new(access_key, &context.reveal(secret_key)?),
             None => None,
         };
+
         let scheme = match host.parse() {
             Ok(IpAddr::V4(_)) => protocol::SCHEME_IPV4,
             Ok(IpAddr::V6(_)) => protocol::SCHEME_IPV6,
             Err(_) => protocol::SCHEME_DOMAIN_NAME,
         };
+
         let name: String = context.name.chars().filter(char::is_ascii_graphic).collect();
         let connect = async {
             let mut connection = Connection {
@@ -142,8 +147,10 @@ impl Connection {
                 body_bytes_max: None,
                 registration: None.into(),
             };
+
             connection.register(subscription).await.map(|()| connection)
         };
+
         let result =
             timeout(CONNECT_TIMEOUT, connect).await.unwrap_or_else(|_| Err(Failure::timed_out(CONNECT_TIMEOUT)));
         result.map_err(|failure| connect_failure(settings, failure))
@@ -159,15 +166,19 @@ impl Connection {
             publishing: subscription.is_none().then(protocol::Publishing::default),
             subscription,
         };
+
         self.heartbeat = protocol::HeartbeatRequest { group, client_type };
         let (sender, receiver) = mpsc::channel(1);
+
         // Cannot fail: the channel is empty and open.
         drop(sender.try_send(Telemetry { status: None, settings: Some(settings) }));
+
         let request = self.request(ReceiverStream::new(receiver), None);
         let response = self.client().await?.streaming(request, path("Telemetry")?, ProstCodec::default()).await?;
         let mut commands: Streaming<Telemetry> = response.into_inner();
         let Telemetry { status, settings } = commands.message().await?.unwrap_or_default();
         require_ok(status)?;
+
         let limit = settings.and_then(|settings| usize::try_from(settings.publishing?.body_bytes_max).ok());
         self.body_bytes_max = limit.filter(|limit| *limit > 0);
         self.registration = Some((sender, commands)).into();
@@ -214,13 +225,16 @@ impl Connection {
             let request = self.request(message, Some(limit));
             let response = self.client().await?.server_streaming(request, path(method)?, ProstCodec::default()).await?;
             *responded_at = Some(Instant::now());
+
             let mut stream = response.into_inner();
             let mut responses = Vec::new();
             while let Some(response) = stream.message().await? {
                 responses.push(response);
             }
+
             Ok(responses)
         };
+
         timeout(limit, call).await.unwrap_or_else(|_| Err(Failure::timed_out(limit)))
     }
 
@@ -235,6 +249,7 @@ impl Connection {
         if let Some(limit) = limit {
             request.set_timeout(limit);
         }
+
         let date_time = date_time();
         let authorization = self.signer.as_ref().map(|signer| signer.authorization(&date_time)).unwrap_or_default();
         let headers = [
@@ -246,12 +261,14 @@ impl Connection {
             ("x-mq-date-time", date_time.as_str()),
             ("authorization", authorization.as_str()),
         ];
+
         for (name, value) in headers.into_iter().filter(|(_, value)| !value.is_empty()) {
             // The settings are validated, so every value is a valid header.
             if let Ok(value) = value.parse() {
                 request.metadata_mut().insert(name, value);
             }
         }
+
         request
     }
 }
@@ -277,5 +294,6 @@ fn connect_failure(settings: RocketMqConnectionSettings<'_>, mut failure: Failur
     } else {
         ". Check that endpoint is the proxy's gRPC port, and if it requires TLS"
     };
+
     failure.explain(&format!("connect to RocketMQ at {}", settings.endpoint))
 }

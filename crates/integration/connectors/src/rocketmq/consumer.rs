@@ -66,6 +66,7 @@ impl Source for RocketMqSource {
         let Some(Client { connection, receipts, returned, acknowledgement_problem, .. }) = &mut self.client else {
             return Ok(());
         };
+
         let acknowledgements: Vec<_> = returned.drain(..).map(|id| receipts.acknowledge(connection, id)).collect();
         for failure in join_all(acknowledgements).await.into_iter().filter_map(Result::err) {
             let error = failure.explain("acknowledge RocketMQ messages");
@@ -75,6 +76,7 @@ impl Source for RocketMqSource {
             // The connection works, and RocketMQ delivers these messages again.
             *acknowledgement_problem = Some((error, Instant::now()));
         }
+
         Ok(())
     }
 
@@ -137,11 +139,13 @@ impl Client {
             topics: settings.topics.iter().map(subscribed).collect(),
             polling_timeout: Some(POLL_TIME.into()),
         };
+
         let connection = Arc::new(Connection::open(settings.connection(), context, Some(subscription)).await?);
         let receipts = Arc::new(Receipts::new(settings.consumer_group.clone()));
         let mut maintenance = JoinSet::new();
         maintenance.spawn(renew_receipts(connection.clone(), receipts.clone()));
         maintenance.spawn(send_heartbeats(connection.clone()));
+
         Ok(Client {
             connection,
             receipts,
@@ -161,10 +165,12 @@ impl Client {
         if self.targets_expire_at <= Instant::now() {
             self.update_targets(&settings.topics).await?;
         }
+
         let group = &settings.consumer_group;
         for (target, TargetState { pacing, problem }) in &self.targets {
             if self.polled.insert(target.clone()) {
                 self.next_id += 1;
+
                 let request = PollRequest {
                     id: self.next_id,
                     target: target.clone(),
@@ -175,6 +181,7 @@ impl Client {
                 self.polls.spawn(poll(self.connection.clone(), self.receipts.clone(), group.clone(), request));
             }
         }
+
         let Ok(joined) = timeout(POLL_TIME + POLL_MARGIN, self.polls.join_next()).await else {
             // Tells a long transfer from a silent proxy.
             self.connection.heartbeat().await.map_err(|failure| failure.explain("reach RocketMQ"))?;
@@ -183,17 +190,21 @@ impl Client {
         let Some(Ok(Poll { id, target, result, transfer })) = joined else {
             return Err(ConnectorError::new("the RocketMQ topics have no queues to receive from"));
         };
+
         self.polled.remove(&target);
+
         let result = result.map_err(|mut failure| {
             if failure.code == Some(code::INTERNAL_SERVER_ERROR) {
                 failure.detail += ". Check that the consumer group exists";
             }
             failure.explain(&format!("receive from the RocketMQ topic {} in the group {group}", target.topic))
         });
+
         if let Some(state) = self.targets.get_mut(&target) {
             state.pacing.observe(result.as_ref().map_or(0, Vec::len), transfer, Instant::now());
             state.problem = result.as_ref().err().cloned();
         }
+
         match result {
             Ok(messages) => {
                 self.returned.extend((!messages.is_empty()).then_some(id));
@@ -211,9 +222,11 @@ impl Client {
     async fn update_targets(&mut self, topics: &[String]) -> Result<(), ConnectorError> {
         let (targets, problem) = find_targets(&self.connection, topics).await?;
         self.targets.retain(|target, _| targets.contains(target));
+
         for target in targets {
             self.targets.entry(target).or_default();
         }
+
         self.targets_expire_at = Instant::now() + if problem.is_some() { RETRY_DELAY } else { ROUTE_MAX_AGE };
         self.route_problem = problem;
         Ok(())
@@ -250,6 +263,7 @@ async fn find_targets(
             }
         }
     }
+
     match problems.into_iter().next() {
         Some(problem) if targets.is_empty() => Err(problem),
         problem => Ok((targets, problem)),
@@ -261,12 +275,14 @@ async fn poll(connection: Arc<Connection>, receipts: Arc<Receipts>, group: Strin
     if is_retry {
         sleep(RETRY_DELAY).await;
     }
+
     // The proxy reads all queues of the named broker.
     let queue = protocol::MessageQueue {
         topic: connection.resource(&target.topic),
         broker: Some(protocol::Broker { name: target.broker.clone(), id: 0 }),
         accepted_types: Vec::new(),
     };
+
     let request = ReceiveRequest {
         group: connection.resource(&group),
         queue: Some(queue),
@@ -275,6 +291,7 @@ async fn poll(connection: Arc<Connection>, receipts: Arc<Receipts>, group: Strin
         invisible_for: Some(invisible_for.into()),
         polling_timeout: Some(POLL_TIME.into()),
     };
+
     let mut responded_at = None;
     let responses = connection.stream("ReceiveMessage", request, invisible_for + POLL_MARGIN, &mut responded_at).await;
     let responded_at = responded_at.unwrap_or_else(Instant::now);
@@ -284,11 +301,13 @@ async fn poll(connection: Arc<Connection>, receipts: Arc<Receipts>, group: Strin
     } else {
         responses.and_then(messages_of)
     };
+
     if let Ok(messages) = &result
         && !messages.is_empty()
     {
         receipts.hold(id, &target.topic, messages, invisible_for, responded_at).await;
     }
+
     Poll { id, target, result, transfer }
 }
 

@@ -29,6 +29,7 @@ pub(super) fn encode(record: &SinkRecord, topic: Option<Resource>, is_fifo: bool
         body = Bytes::from_static(EMPTY_BODY);
         properties.insert(EMPTY_PROPERTY.to_owned(), "true".to_owned());
     }
+
     let system = SystemProperties {
         keys: if record.key.is_empty() { Vec::new() } else { vec![key_or_hash(&record.key, KEY_BYTES_MAX)] },
         message_id: record.record.id.to_string(),
@@ -38,6 +39,7 @@ pub(super) fn encode(record: &SinkRecord, topic: Option<Resource>, is_fifo: bool
         message_group: if is_fifo { key_or_hash(&record.key, GROUP_BYTES_MAX) } else { String::new() },
         ..SystemProperties::default()
     };
+
     Message { topic, properties, system: Some(system), body }
 }
 
@@ -54,6 +56,7 @@ fn key_or_hash(key: &str, bytes_max: usize) -> String {
 fn properties(record: &SinkRecord) -> BTreeMap<String, String> {
     let mut properties = BTreeMap::new();
     let mut repeats = HashMap::new();
+
     // RocketMQ does not store an empty value.
     for (name, value) in record.headers().iter().filter(|(_, value)| !value.is_empty()) {
         let prefix = if is_system_name(name) { "user-" } else { "" };
@@ -64,8 +67,10 @@ fn properties(record: &SinkRecord) -> BTreeMap<String, String> {
             *number += 1;
             unique = format!("{name}{REPEAT_SEPARATOR}{number}");
         }
+
         properties.insert(unique, without_controls(value));
     }
+
     properties
 }
 
@@ -98,13 +103,16 @@ pub(super) fn decode(message: Message) -> SourceRecord {
     } else {
         body.into()
     };
+
     // The proxy passes on some of its own properties.
     properties.retain(|name, value| !name.starts_with("__") && !name.contains('\0') && !value.contains('\0'));
+
     // Loop detection needs every sink that the message has passed.
     let user = properties.into_iter().map(|(name, value)| match name.split_once(REPEAT_SEPARATOR) {
         Some((VIA_PROPERTY, _)) => (VIA_PROPERTY.to_owned(), value),
         _ => (name, value),
     });
+
     SourceRecord {
         topic,
         key: if system.message_group.is_empty() { system.keys.join(" ") } else { system.message_group },

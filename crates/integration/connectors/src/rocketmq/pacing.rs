@@ -41,6 +41,7 @@ impl Pacing {
         } else if transfer < FAST_TRANSFER && received >= self.messages {
             self.messages = (self.messages * 2).min(MESSAGES_MAX);
         }
+
         let needed = (transfer * INVISIBLE_FACTOR).min(INVISIBLE_TIME_MAX);
         if needed > INVISIBLE_TIME_MIN {
             self.extension = Some((needed.max(self.invisible_time(now)), now + EXTENSION_TIME));
@@ -60,6 +61,7 @@ mod tests {
             pacing.observe(pacing.messages, Duration::ZERO, now);
             assert_eq!((pacing.messages, pacing.invisible_time(now)), (expected, INVISIBLE_TIME_MIN));
         }
+
         pacing.observe(32, Duration::from_secs(4), now);
         assert_eq!(pacing.messages, 8);
     }

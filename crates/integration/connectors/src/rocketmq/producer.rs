@@ -67,6 +67,7 @@ impl RocketMqSink {
         if let Some(problem) = topic_problem(topic) {
             return Err(ConnectorError::new(format!("the topic {topic} is invalid: {problem}")));
         }
+
         match self.routes.resolve(connection, vec![topic]).await?.remove(topic) {
             Some(Route::Unusable(reason) | Route::Denied(reason) | Route::Unavailable(reason)) => {
                 Err(ConnectorError::new(reason))
@@ -78,6 +79,7 @@ impl RocketMqSink {
     async fn deliver(&mut self, batch: &[SinkRecord], progress: &mut Progress) -> Result<(), ConnectorError> {
         let connection = self.take_connection().await?;
         self.check_fixed_topic(&connection).await?;
+
         let names: BTreeSet<_> = batch.iter().map(|record| record.topic.as_str()).collect();
         let names = names.into_iter().filter(|name| topic_problem(name).is_none()).collect();
         let routes = self.routes.resolve(&connection, names).await?;
@@ -97,6 +99,7 @@ impl Sink for RocketMqSink {
         {
             self.connection = Some(connection);
         }
+
         let connection = self.take_connection().await?;
         self.check_fixed_topic(&connection).await?;
         self.connection = Some(connection);
@@ -132,10 +135,12 @@ fn assign<'a>(
             progress.reject(position, format!("the topic {} is invalid: {problem}", quoted(topic)));
             continue;
         }
+
         if let Some(limit) = connection.body_bytes_max.filter(|limit| bytes > *limit) {
             progress.reject(position, format!("the message is too large for RocketMQ: {bytes} bytes, limit {limit}"));
             continue;
         }
+
         let is_fifo = match &routes[topic] {
             Route::Normal => false,
             Route::Fifo => true,
@@ -152,6 +157,7 @@ fn assign<'a>(
                 continue;
             }
         };
+
         let is_batched = batch_requests && !is_fifo;
         let index = *indexes.entry((topic, (!is_batched).then_some(&record.key))).or_insert_with(|| {
             lanes.push(Lane { topic, messages: VecDeque::new(), messages_max: REQUEST_MESSAGES_MAX, is_batched });
@@ -159,6 +165,7 @@ fn assign<'a>(
         });
         lanes[index].messages.push_back((position, encode(record, connection.resource(topic), is_fifo)));
     }
+
     lanes
 }
 
@@ -173,6 +180,7 @@ async fn send_lanes(
     let largest = lanes.iter().flat_map(|lane| &lane.messages).map(|(_, message)| message.encoded_len()).max();
     let limit = transfer_timeout(REQUEST_TIMEOUT, largest.unwrap_or(0));
     let began = Instant::now();
+
     let mut outage = None;
     let mut waiting = VecDeque::from(lanes);
     let mut in_flight = FuturesUnordered::new();
@@ -183,6 +191,7 @@ async fn send_lanes(
         {
             in_flight.push(send_next(connection, lane, limit));
         }
+
         let Some((mut lane, count, result)) = in_flight.next().await else { return outage.map_or(Ok(()), Err) };
         match result {
             Ok(()) => {
@@ -214,6 +223,7 @@ async fn send_lanes(
                             .for_each(|position| progress.unavailable(position, error.message.clone()));
                     }
                 }
+
                 if began.elapsed() > limit {
                     waiting.clear();
                 }
@@ -225,6 +235,7 @@ async fn send_lanes(
                 }
             }
         }
+
         if !lane.messages.is_empty() {
             waiting.push_back(lane);
         }
@@ -246,6 +257,7 @@ async fn send_next<'a>(
         }
         messages.push(message.clone());
     }
+
     let count = messages.len();
     let result =
         connection.stream::<_, StatusResponse>("SendMessage", SendRequest { messages }, limit, &mut None).await;

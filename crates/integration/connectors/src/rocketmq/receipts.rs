@@ -60,6 +60,7 @@ impl Receipts {
                 renewals.push(self.renew_entry(connection, &held.topic, held.invisible_for, entry));
             }
         }
+
         if let Some(failure) = join_all(renewals).await.into_iter().find_map(Result::err) {
             tracing::debug!(group = self.group, error = failure.detail, "cannot renew a RocketMQ receipt");
         }
@@ -79,6 +80,7 @@ impl Receipts {
             invisible_for: Some(invisible_for.into()),
             message_id: entry.message_id.clone(),
         };
+
         let response: RenewResponse = connection.call("ChangeInvisibleDuration", request).await?;
         require_ok(response.status)?;
         entry.receipt_handle = response.receipt_handle;

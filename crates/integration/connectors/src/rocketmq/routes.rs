@@ -58,9 +58,11 @@ impl Routes {
         if self.seen.len() > CACHED_TOPICS_MAX {
             self.seen.clear();
         }
+
         if self.missing_since.len() > CACHED_TOPICS_MAX {
             self.missing_since.clear();
         }
+
         let mut routes = HashMap::new();
         let mut stale = Vec::new();
         let mut missing = Vec::new();
@@ -70,6 +72,7 @@ impl Routes {
                 _ => stale.push(name),
             }
         }
+
         for names in stale.chunks(CONCURRENT_QUERIES_MAX) {
             let results = join_all(names.iter().map(|name| connection.route(name))).await;
             for (&name, result) in names.iter().zip(results) {
@@ -91,6 +94,7 @@ impl Routes {
                 }
             }
         }
+
         if !missing.is_empty() {
             let has_broker = match &self.last_seen {
                 Some(other) => connection.route(other).await.is_ok(),
@@ -98,6 +102,7 @@ impl Routes {
             };
             routes.extend(missing.into_iter().map(|name| (name, self.classify_missing(name, has_broker))));
         }
+
         Ok(routes)
     }
 
@@ -113,6 +118,7 @@ impl Routes {
         } else {
             Route::Unusable(format!("the RocketMQ topic {name} accepts neither normal nor FIFO messages"))
         };
+
         self.seen.insert(name.to_owned(), (route.clone(), Instant::now() + ROUTE_MAX_AGE));
         self.missing_since.remove(name);
         self.last_seen = Some(name.to_owned());
@@ -128,6 +134,7 @@ impl Routes {
         } else {
             self.missing_since.remove(name);
         }
+
         Route::Unavailable(format!(
             "the RocketMQ topic {name} has no route. Create it, or check that its brokers are running"
         ))

@@ -60,6 +60,7 @@ pub(crate) fn record(topic: &str, key: &str, payload: impl Into<Vec<u8>>) -> Sin
         retain: false,
         properties: MessageProperties::default(),
     };
+
     let record = Record {
         id: MessageId::new(unix_ms, 1, rand::random()),
         client_id: ClientId::new("device").unwrap(),
@@ -67,6 +68,7 @@ pub(crate) fn record(topic: &str, key: &str, payload: impl Into<Vec<u8>>) -> Sin
         address: "127.0.0.1:1".into(),
         message: Arc::new(message),
     };
+
     let topic = topic.to_owned();
     let key = key.to_owned();
     SinkRecord {
@@ -142,9 +144,11 @@ pub(crate) async fn send_with_retries(sink: &mut dyn Sink, batch: &[SinkRecord])
             batch.iter().cloned().enumerate().filter(|(position, _)| !total.records[*position].is_settled()).unzip();
         let outcome = sink.send(&unsettled).await;
         positions.into_iter().zip(&outcome.records).for_each(|(position, one)| total.records[position] = one.clone());
+
         if total.settled() == batch.len() {
             return total.rejected();
         }
+
         assert!(began.elapsed() < DEADLINE, "{:?}", failure(&outcome));
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -195,6 +199,7 @@ pub(crate) async fn receive(source: &mut dyn Source, count: usize) -> Vec<Source
         assert!(began.elapsed() < PROMPTLY, "received {} of {count} records", records.len());
         records.extend(source.receive().await.unwrap());
     }
+
     println!("received {count} records in {:?}", began.elapsed());
     records
 }

@@ -36,6 +36,7 @@ fn settings_are_validated_without_quoting_secrets() {
     let endpoint = |url: &str| settings::<HttpSinkSettings>(json!({"url": url}), json!({})).endpoint();
     assert_eq!(endpoint("HTTPS://Example.com/a?key=hunter2"), "https://example.com:443/…");
     assert_eq!(endpoint("http://[0::1]:9080?to=a@b"), "http://[::1]:9080");
+
     for (settings, expected) in [
         (json!({"url": "http://me:hunter2@host/"}), "url: must not contain credentials"),
         (json!({"url": "http://me:hunter2/x@host/"}), "url: the port"),
@@ -65,8 +66,10 @@ async fn binary_mode_sends_the_payload_unchanged_with_attributes_in_headers() {
     let payload: Vec<u8> = (0..=255).collect();
     let mut sink = sink(&server, json!({"username": "me", "password": "pw", "headers": {"X-Key": "v"}}));
     assert_eq!(sink.send(&[record(7, "", "k", payload.clone())]).await, delivered(1));
+
     let request = server.take_requests().remove(0);
     assert_eq!((request.line.as_str(), &request.body), ("POST /in?key=hunter2 HTTP/1.1", &payload));
+
     for (name, value) in [
         ("authorization", "Basic bWU6cHc="),
         ("x-key", "v"),
@@ -90,16 +93,20 @@ async fn a_client_cannot_inject_headers_or_attributes() {
     let attack = "é %\r\nx-injected: 1";
     let mut batch = [record(0, "", attack, "{}"), record(1, "", attack, "{}"), record(2, "", attack, "{}")];
     batch[0].record.client_id = rollcall_types::ClientId::new(attack).unwrap();
+
     let first = message(&mut batch[0]);
     first.topic = attack.into();
     first.properties.user = vec![(attack.into(), attack.into())];
     first.properties.content_type = Some(format!("text/plain; {attack}"));
     message(&mut batch[1]).properties.content_type = Some("application/CloudEvents+json".into());
     message(&mut batch[2]).properties.user = vec![("large".into(), "x".repeat(40_000))];
+
     let outcome = sink(&server, json!({})).send(&batch).await;
     assert_eq!((outcome.settled(), rejected(&outcome)), (3, vec![2]));
+
     let requests = server.take_requests();
     assert_eq!(requests[0].headers["ce-subject"], "%C3%A9%20%25%0D%0Ax-injected:%201");
+
     for request in requests {
         assert!(!request.headers.contains_key("x-injected"));
         assert_eq!(request.headers["content-type"], "application/json");
@@ -114,6 +121,7 @@ async fn structured_mode_embeds_json_and_text_and_encodes_the_rest() {
         [number.as_bytes(), b"a \"b\"", b"\xFF\x00", br#"1,"id":"forged""#].map(|payload| record(0, "", "k", payload));
     message(&mut batch[3]).properties.content_type = Some("application/json".into());
     assert_eq!(sink(&server, json!({"mode": "structured"})).send(&batch).await, delivered(4));
+
     let requests = server.take_requests();
     assert!(requests[0].headers["content-type"].starts_with("application/cloudevents+json"));
     assert!(requests[0].text().ends_with(&format!(r#""data":{number}}}"#)));
@@ -191,9 +199,11 @@ async fn a_rejected_batch_is_split_until_the_bad_records_are_alone() {
         all if all.contains(&0) || all.contains(&37) => "400 X",
         _ => "200 OK",
     };
+
     let server = Server::start(move |request| status(request).to_owned()).await;
     let outcome = sink(&server, json!({"mode": "batch"})).send(&numbered("", 100)).await;
     assert_eq!((outcome.settled(), rejected(&outcome), &outcome.error), (100, vec![0, 37], &None));
+
     let requests = server.take_requests();
     let accepted: Vec<u64> = requests.iter().filter(|request| status(request) == "200 OK").flat_map(numbers).collect();
     assert_eq!(accepted, (1..100).filter(|number| *number != 37).collect::<Vec<_>>());
@@ -207,11 +217,13 @@ async fn a_stalled_key_keeps_its_order_and_other_keys_are_not_sent_twice() {
         if request.body == b"a1" && !stalled.swap(true, Ordering::Relaxed) { SILENCE } else { "200 OK" }.to_owned()
     })
     .await;
+
     let payloads = (0..).zip(["a0", "a1", "b0", "a2", "b1"]);
     let batch: Vec<_> = payloads.map(|(number, payload)| record(number, "", &payload[..1], payload)).collect();
     let mut sink = sink(&server, json!({"timeout_ms": 1500}));
     let outcome = sink.send(&batch).await;
     assert!(outcome.settled() == 1 && outcome.error.unwrap().message.starts_with("no response"));
+
     let mut bodies = server.take_bodies();
     bodies.sort();
     assert_eq!(bodies, ["a0", "a1", "b0", "b1"]);
@@ -224,6 +236,7 @@ async fn a_stalled_key_keeps_its_order_and_other_keys_are_not_sent_twice() {
 #[tokio::test]
 async fn a_server_error_for_one_record_stops_only_its_key_in_every_mode() {
     use RecordOutcome::{Delivered, Refused, Unsettled};
+
     let server =
         Server::start(|request| if request.text().contains("a!") { "500 X" } else { "200 OK" }.to_owned()).await;
     let payloads = (0..).zip(["a0", "a!", "b0", "a2", "b1"]);
@@ -243,8 +256,10 @@ async fn a_rotated_token_is_used_after_a_failure() {
     let settings = settings(json!({"url": format!("http://127.0.0.1:{}", server.port)}), json!({"token": "file:t"}));
     let mut sink = http::sink(&settings, Context { secrets_dir: folder.path().into(), ..context("here") });
     assert_waits(&sink.send(&numbered("", 1)).await, "cannot read the secret file");
+
     std::fs::write(folder.path().join("t"), "hunter2\n").unwrap();
     assert_waits(&sink.send(&numbered("", 1)).await, "401");
+
     std::fs::write(folder.path().join("t"), "new\n").unwrap();
     assert_eq!(sink.send(&numbered("", 1)).await, delivered(1));
 }
@@ -307,8 +322,10 @@ async fn each_record_is_sent_with_its_own_url_and_headers() {
             let url = Secret(format!("http://127.0.0.1:{}/{name}", server.port));
             record.request = Some(RequestParts { url, headers: vec![("X-Id".into(), Secret(name.into()))] });
         }
+
         let mut sink = sink(&server, json!({"mode": mode, "headers": {"X-Id": "${clientid}", "X-Key": "k"}}));
         assert_eq!(sink.send(&batch).await.settled(), 2);
+
         let summary = |one: &Request| format!("{} {} {}", one.line, one.headers["x-id"], one.headers["x-key"]);
         let sent: Vec<_> = server.take_requests().iter().map(summary).collect();
         assert_eq!(sent, ["POST /a HTTP/1.1 a k", "POST /file:b HTTP/1.1 file:b k"], "{mode}");
@@ -328,6 +345,7 @@ async fn check_fails_without_a_required_client_certificate() {
 #[tokio::test]
 async fn an_unavailable_record_is_isolated_although_new_records_precede_it() {
     use RecordOutcome::{Delivered, Unavailable};
+
     for status in ["503 X", "429 X", "429 X\r\nretry-after: 1"] {
         let server =
             Server::start(move |one| if one.text().contains("a!") { status } else { "200 OK" }.to_owned()).await;
@@ -347,15 +365,18 @@ async fn a_batch_leaves_a_limited_number_of_stragglers_in_flight() {
     let limits = json!({"concurrency": 2, "timeout_ms": 1500});
     let (mut sink, mut stragglers) =
         http::sink_with_stragglers(&settings(json!({"url": url}), limits), context("here"));
+
     let batch = [(0, "a"), (1, "a"), (2, "b"), (3, "c")].map(|(sequence, key)| record(sequence, "", key, vec![0_u8]));
     let outcome = sink.send(&batch).await;
     assert_eq!((outcome.records, outcome.error), (vec![RecordOutcome::Unsettled; 4], None));
     assert!(sink.send(&batch[3..]).await.error.is_some());
+
     let mut indexes = Vec::new();
     while let Ok(straggler) = stragglers.try_recv() {
         indexes.extend(straggler.indexes);
         assert!(straggler.outcome.await.error.is_some());
     }
+
     indexes.sort_unstable();
     assert_eq!(indexes, [0, 2]);
 }
@@ -368,10 +389,13 @@ async fn a_hanging_batch_continues_in_the_background_and_is_then_sent_singly() {
     let (mut sink, mut stragglers) = http::sink_with_stragglers(&settings(json!({"url": url}), more), context("here"));
     let batch = [record(0, "", "a", "a!"), record(1, "", "b", "b")];
     assert_eq!(sink.send(&batch).await.error, None);
+
     let hanging = stragglers.try_recv().unwrap();
     assert_eq!(hanging.indexes, [0, 1]);
     assert_waits(&hanging.outcome.await, "no response");
+
     let mut outcome = sink.send(&batch).await;
+
     // On a busy machine, the healthy request is a straggler too.
     while let Ok(straggler) = stragglers.try_recv() {
         if straggler.indexes == [1] {
@@ -394,11 +418,13 @@ async fn a_first_attempt_in_batch_mode_finds_the_unavailable_record() {
 #[tokio::test]
 async fn batch_mode_probes_whether_a_rate_limit_is_shared() {
     const LIMITED: &str = "429 X\r\nretry-after: 9";
+
     let batch: Vec<_> = (0..9).map(|at| record(at, "", &at.to_string(), format!("{at}!"))).collect();
     let shared = responding(LIMITED).await;
     let outcome = sink(&shared, json!({"mode": "batch"})).send(&batch).await;
     assert_eq!((outcome.records, shared.take_requests().len()), (vec![RecordOutcome::Unsettled; 9], 4));
     assert_eq!(outcome.error.unwrap().retry_after, Some(Duration::from_secs(9)));
+
     let server = Server::start(|one| if one.text().contains("0!") { LIMITED } else { "200 OK" }.to_owned()).await;
     let outcome = sink(&server, json!({"mode": "batch"})).send(&batch).await;
     assert!(matches!(outcome.records[..], [RecordOutcome::Unavailable(_), .., RecordOutcome::Delivered]));
@@ -407,6 +433,7 @@ async fn batch_mode_probes_whether_a_rate_limit_is_shared() {
 #[tokio::test]
 async fn a_hanging_probe_continues_in_the_background() {
     const LIMITED: &str = "429 X\r\nretry-after: 9";
+
     let server = Server::start(|one| if one.text().contains("a!") { LIMITED } else { SILENCE }.to_owned()).await;
     let url = format!("http://127.0.0.1:{}/", server.port);
     let (mut sink, mut stragglers) =

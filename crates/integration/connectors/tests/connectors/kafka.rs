@@ -40,10 +40,13 @@ fn invalid_settings_name_their_field() {
         let json = json!({"bootstrap_servers": ["[::1]:9092", address]});
         assert_eq!(invalid_field::<KafkaSinkSettings>(json), "bootstrap_servers[1]");
     }
+
     assert_eq!(invalid_field::<KafkaSinkSettings>(json!({"bootstrap_servers": ["k:1"], "username": "u"})), "password");
     assert_eq!(invalid_field::<KafkaSinkSettings>(json!({"bootstrap_servers": ["k:1"], "password": "p"})), "username");
+
     let json = json!({"bootstrap_servers": ["k:1"], "key_partitions": 0});
     assert_eq!(invalid_field::<KafkaSinkSettings>(json), "key_partitions");
+
     let json = json!({"bootstrap_servers": ["k:1"], "topics": ["a/b"]});
     assert_eq!(invalid_field::<KafkaSourceSettings>(json), "topics[0]");
 }
@@ -55,6 +58,7 @@ async fn the_sink_delivers_rejects_and_survives_outages() {
     discovered_brokers_replace_a_bootstrap_server_that_is_down(&server).await;
     partitions_match_the_java_producer(&server).await;
     key_partitions_keeps_keys_in_place(&server).await;
+
     tombstones_replace_only_empty_values_with_a_key(&server).await;
     tokio::join!(only_the_faulty_records_are_rejected(&server), a_missing_fixed_topic_is_an_outage(&server));
     missing_authorization_is_an_outage(&server).await;
@@ -75,10 +79,12 @@ async fn records_keep_their_content(server: &Kafka) {
         let user = [("a", "1"), ("a", "2\r\nb: 3"), ("mqtt-client-id", "forged")];
         let batch = [with_properties(record(compression, "key", all_bytes()), &user), record(compression, "", "")];
         assert_eq!(send(&mut *sink(&server.address(), json!({"compression": compression})), &batch).await, []);
+
         let stored = server.read(compression);
         assert_eq!((&stored[0].key, &stored[0].value), (&Some("key".into()), &Some(all_bytes())));
         assert_eq!((&stored[1].key, &stored[1].value), (&None, &Some(Vec::new())));
         assert_eq!(stored[0].timestamp_ms, batch[0].record.id.time().unix_ms());
+
         let headers =
             batch[0].headers().into_iter().map(|(name, value)| (name.into_owned(), value.as_bytes().to_vec()));
         assert_eq!(stored[0].headers, headers.collect::<Vec<_>>());
@@ -87,22 +93,27 @@ async fn records_keep_their_content(server: &Kafka) {
 
 async fn partitions_match_the_java_producer(server: &Kafka) {
     const RECORDS: u64 = 20_000;
+
     server.create_topic("ours", 7, &[]);
     server.create_topic("theirs", 7, &[]);
+
     let mut sink = sink(&server.address(), json!({}));
     let records = numbered("ours", 0..RECORDS);
     let began = Instant::now();
     for batch in records.chunks(2000) {
         assert_eq!(send(&mut *sink, batch).await, []);
     }
+
     println!("sent {RECORDS} records in {:?}", began.elapsed());
     let stored = server.read("ours");
     assert_eq!(stored.len() as u64, RECORDS);
     assert_ordered(&stored, RECORDS);
+
     server.produce(
         "theirs",
         &records[..100].iter().map(|record| StoredRecord::new(&*record.key, "")).collect::<Vec<_>>(),
     );
+
     let expected: HashMap<_, _> =
         server.read("theirs").into_iter().map(|record| (record.key, record.partition)).collect();
     assert!(stored.iter().all(|record| record.partition == expected[&record.key]));
@@ -115,6 +126,7 @@ async fn tombstones_replace_only_empty_values_with_a_key(server: &Kafka) {
         let mut sink = fixed_sink(&server.address(), "cleared", json!({"tombstones": tombstones}));
         assert_eq!(send(&mut *sink, &batch).await, []);
     }
+
     let nulls: Vec<_> = server.read("cleared").iter().map(|stored| stored.value.is_none()).collect();
     assert_eq!(nulls, [false, false, false, false, true, false]);
 }
@@ -125,8 +137,10 @@ async fn key_partitions_keeps_keys_in_place(server: &Kafka) {
     let batch = numbered("grown", 0..50);
     assert_outage(&mut *open(3), &batch, "key_partitions").await;
     assert_eq!(send(&mut *open(2), &batch).await, []);
+
     server.add_partitions("grown", 5);
     assert_eq!(send(&mut *open(2), &batch).await, []);
+
     let mut partitions = HashMap::new();
     for record in server.read("grown") {
         assert_eq!(*partitions.entry(record.key).or_insert(record.partition), record.partition);
@@ -146,17 +160,21 @@ async fn a_missing_fixed_topic_is_an_outage(server: &Kafka) {
 async fn only_the_faulty_records_are_rejected(server: &Kafka) {
     server.create_topic("small", 1, &["max.message.bytes=5000"]);
     server.create_topic("compacted", 1, &["cleanup.policy=compact"]);
+
     let mut sink = sink(&server.address(), json!({}));
     let mut batch = numbered("small", 0..200);
     batch.insert(20, record("small", "key-1", vec![0; 6000]));
     batch.insert(30, record("small", "key-1", vec![0; 33 << 20]));
     batch.insert(40, record("missing", "key", "value"));
+
     batch.insert(50, record("a/b\n", "key", "value"));
     batch.insert(60, record("", "key", "value"));
     batch.extend([("a", "1"), ("", "2"), ("b", "3")].map(|(key, value)| record("compacted", key, value)));
+
     let expected =
         [(20, "too large"), (30, "too large"), (40, "not exist"), (50, "invalid"), (60, "invalid"), (206, "a key")];
     assert_rejected(&send_with_retries(&mut *sink, &batch).await, &expected);
+
     let stored = server.read("small");
     assert_eq!(stored.len(), 200);
     assert_ordered(&stored, 200);
@@ -176,18 +194,22 @@ async fn missing_authorization_is_an_outage(server: &Kafka) {
     server.create_topic("guarded", 1, &[]);
     let mut sink = sink(&server.sasl_address(), login("PLAIN", PASSWORD));
     let mut batch = numbered("guarded", 0..500);
+
     server.allow("hidden", "CREATE");
     server.allow("guarded", "DESCRIBE");
     assert_outage(&mut *sink, &[record("hidden", "key", "value")], "not authorized").await;
     assert_outage(&mut *sink, &batch, "not authorized").await;
+
     let mut fixed = fixed_sink(&server.sasl_address(), "guarded", login("PLAIN", PASSWORD));
     assert!(fixed.check().await.unwrap_err().message.contains("not authorized"));
     assert!(fixed.send(&batch).await.error.unwrap().message.contains("not authorized"));
+
     // This user cannot read the topic's size limit.
     server.allow("guarded", "WRITE");
     batch.insert(100, record("guarded", "key-1", vec![0; 2 << 20]));
     assert_rejected(&send(&mut *sink, &batch).await, &[(100, "too large")]);
     assert_ordered(&server.read("guarded"), 500);
+
     let outcome = sink.send(&[record("hidden", "key", "value"), record("guarded", "key", "value")]).await;
     assert!(matches!(outcome.records[..], [RecordOutcome::Refused(_), RecordOutcome::Delivered]), "{outcome:?}");
 }
@@ -243,10 +265,12 @@ async fn assert_secured(identity: TlsIdentity, stranger: TlsIdentity) {
     let options =
         KafkaOptions { auto_create_topics: true, tls: Some(identity.clone()), advertised_port: Some(advertised_port) };
     let Some(server) = Kafka::start("Kafka's security settings", &options) else { return };
+
     let with_tls = |mut json: Value, ca: &str| {
         json["tls"] = json!({"ca": ca});
         json
     };
+
     let ca = &identity.certificate;
     let working = [
         (server.sasl_address(), login("PLAIN", PASSWORD)),
@@ -254,14 +278,17 @@ async fn assert_secured(identity: TlsIdentity, stranger: TlsIdentity) {
         (server.tls_address(), with_tls(login("SCRAM-SHA-512", PASSWORD), ca)),
         (server.mutual_tls_address(), json!({"tls": {"ca": ca, "certificate": ca, "key": identity.key}})),
     ];
+
     fixed_sink(&server.address(), "checked", json!({})).check().await.unwrap();
     for (address, more) in &working {
         let mut sink = fixed_sink(address, "created", more.clone());
         sink.check().await.unwrap();
         assert_eq!(send(&mut *sink, &[record("created", "key", "value")]).await, []);
     }
+
     let (address, more) = &working[2];
     assert_eq!(receive(&mut *source(address, "created", more.clone()), working.len()).await.len(), working.len());
+
     source(address, "created", more.clone()).check().await.unwrap();
     let error = source(address, "checked", more.clone()).check().await.expect_err("a check has created its topic");
     assert!(error.message.contains("does not exist"));
@@ -297,7 +324,9 @@ async fn dropping_a_sink_closes_its_connection() {
         outcome = sink.send(&batch) => panic!("{outcome:?}"),
         accepted = silent.accept() => accepted.unwrap().0,
     };
+
     drop(sink);
+
     // The client's own timeouts are longer.
     drop(timeout(Duration::from_secs(4), connection.read_to_end(&mut Vec::new())).await.unwrap());
 }
@@ -362,9 +391,11 @@ async fn a_successor_resumes(server: &Kafka) {
 async fn latest_skips_only_the_past(server: &Kafka) {
     server.create_topic("latest", 1, &[]);
     server.produce("latest", &[StoredRecord::new("key", "old")]);
+
     let open = || source(&server.address(), "latest", json!({"start_from": "latest"}));
     let mut source = open();
     let began = Instant::now();
+
     // Records are skipped until the source has joined its group.
     let received = loop {
         server.produce("latest", &[StoredRecord::new("key", format!("{:?}", began.elapsed()))]);
@@ -375,10 +406,13 @@ async fn latest_skips_only_the_past(server: &Kafka) {
         assert!(began.elapsed() < PROMPTLY);
     };
     assert_ne!(received[0], "old");
+
     drop(source);
     server.add_partitions("latest", 3);
+
     let added: Vec<_> = (0..20).map(|key| StoredRecord::new(format!("key-{key}").as_str(), "added")).collect();
     server.produce("latest", &added);
+
     let mut successor = open();
     let mut all = Vec::new();
     let began = Instant::now();
@@ -402,16 +436,20 @@ async fn deleted_records_are_counted(server: &Kafka) {
 async fn a_deleted_topic_does_not_stop_the_others(server: &Kafka) {
     let topics = ["kept", "deleted"];
     topics.iter().for_each(|topic| server.create_topic(topic, 1, &[]));
+
     let mut source = source(&server.address(), "kept", json!({"topics": topics, "start_from": "latest"}));
     assert_eq!(source.receive().await, Ok(Vec::new()));
+
     server.produce("deleted", &[StoredRecord::new("key", "before")]);
     receive(&mut *source, 1).await;
     server.delete_topic("deleted");
     source.acknowledge().await.unwrap();
     assert_eq!(source.receive().await, Ok(Vec::new()));
+
     server.produce("kept", &[StoredRecord::new("key", "during")]);
     assert_eq!(payloads(&receive(&mut *source, 1).await), ["during"]);
     assert!(source.take_report().problem.unwrap().contains("topic deleted does not exist"));
+
     source.acknowledge().await.unwrap();
     server.create_topic("deleted", 1, &[]);
     server.produce("deleted", &[StoredRecord::new("key", "after")]);

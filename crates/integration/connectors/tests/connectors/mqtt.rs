@@ -38,6 +38,7 @@ async fn subscribed(port: u16, cluster_id: &str, more: Value) -> Box<dyn Source>
 /// Receives and acknowledges at least `count` records.
 async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<SourceRecord> {
     const EMPTY_BATCHES_MAX: usize = 5;
+
     let mut records = Vec::new();
     let mut empty_batches = 0;
     while records.len() < count {
@@ -47,6 +48,7 @@ async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<SourceRecord> {
         records.extend(batch);
         source.acknowledge().await.unwrap();
     }
+
     records
 }
 
@@ -66,6 +68,7 @@ fn settings_are_validated_and_endpoints_are_normalized() {
         assert_eq!(settings::<MqttSinkSettings>(json!({"url": url}), json!({})).endpoint(), endpoint);
         assert_eq!(settings::<MqttSourceSettings>(json!({"url": url}), json!({"filters": ["#"]})).endpoint(), endpoint);
     }
+
     for (error, expected) in [
         (invalid::<MqttSinkSettings>(json!({"url": "mqtt://me:hunter2@h"})), "url: must not contain credentials"),
         (invalid::<MqttSinkSettings>(json!({"url": "tcp://h"})), "url: must start with mqtt://"),
@@ -86,6 +89,7 @@ async fn payload_retain_and_properties_cross_the_bridge() {
     let mut source = subscribed(broker.port, "there", json!({})).await;
     let mut batch =
         [record(7, "t/é", "k", "text"), record(8, "t/b", "k", (0..=255).cycle().take(3_000_000).collect::<Vec<u8>>())];
+
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     let mut properties = MessageProperties {
         utf8_payload: true,
@@ -95,10 +99,12 @@ async fn payload_retain_and_properties_cross_the_bridge() {
         correlation_data: Some(vec![0, 255]),
         user: vec![pair("a", "1"), pair("a", "2")],
     };
+
     batch[0].received_at = received_ago(0);
     message(&mut batch[0]).properties = properties.clone();
     message(&mut batch[0]).retain = true;
     assert_eq!(sink(broker.port, json!({})).send(&batch).await, delivered(2));
+
     let received = take(&mut source, 2).await;
     properties.user.extend([
         pair("rollcall-via", "here/out"),
@@ -107,6 +113,7 @@ async fn payload_retain_and_properties_cross_the_bridge() {
         pair("mqtt-message-id", &batch[0].record.id.to_string()),
     ]);
     properties.expiry_s = received[0].properties.expiry_s.filter(|seconds| *seconds > 500).or(Some(600));
+
     let topic = "t/é".into();
     let payload = b"text".into();
     let qos = Some(QoS::AtLeastOnce);
@@ -134,9 +141,11 @@ async fn invalid_and_oversized_records_are_rejected_alone() {
     else {
         return;
     };
+
     let mut batch: Vec<_> =
         (0..).zip(["t/a", "t/#", "", "t/\0", "t/\n"]).map(|(n, topic)| record(n, topic, "k", "x")).collect();
     batch.extend([(5, 3000), (6, 1000), (7, 1)].map(|(number, bytes)| record(number, "t/a", "k", vec![0; bytes])));
+
     for more in [json!({}), json!({"version": "3.1.1", "packet_bytes_max": 500})] {
         let outcome = sink(broker.port, more).send(&batch).await;
         assert_eq!((outcome.settled(), rejected(&outcome), outcome.error), (8, vec![1, 2, 3, 4, 5, 6], None));
@@ -152,10 +161,13 @@ async fn a_new_source_receives_what_was_not_acknowledged_and_no_retained_message
         let mut first = subscribed(broker.port, "there", more.clone()).await;
         sink.send(&batch[..1]).await;
         assert_eq!(payloads(&first.receive().await.unwrap()), ["0"]);
+
         drop(first);
         sink.send(&batch[1..2]).await;
+
         let mut second = source(broker.port, "there", more);
         assert_eq!(payloads(&take(&mut second, 2).await), ["0", "1"]);
+
         sink.send(&batch[2..]).await;
         assert_eq!(payloads(&take(&mut second, 1).await), ["2"]);
     }
@@ -182,6 +194,7 @@ async fn a_removed_filter_is_unsubscribed_and_causes_no_second_copy() {
             let client = mqtt::Client::for_source(&settings, context("there"));
             let mut source = mqtt::source_with_history(&settings, client, history.clone());
             assert_eq!(source.receive().await.unwrap(), []);
+
             if filter == "t/#" {
                 assert_eq!(sink(broker.port, json!({})).send(&numbered("t/a", 2)).await, delivered(2));
                 assert_eq!(payloads(&take(&mut source, 2).await), ["0", "1"]);
@@ -198,6 +211,7 @@ async fn an_added_filter_gets_its_retained_messages_over_mqtt_3() {
         message(retained).retain = true;
     }
     assert_eq!(sink(broker.port, json!({})).send(&batch).await, delivered(2));
+
     let history = mqtt::FilterHistory::default();
     for (filters, expected) in [(json!(["t/#"]), "first"), (json!(["t/#", "u/#"]), "added")] {
         let base = json!({"url": format!("mqtt://127.0.0.1:{}", broker.port), "version": "3.1.1"});
@@ -249,8 +263,10 @@ async fn the_sink_waits_through_an_outage_and_the_source_reports_it() {
     broker.kill();
     assert!(source.receive().await.unwrap_err().message.contains("closed the connection"));
     assert_waits(&sink.send(&numbered("t/a", 2)).await, "127.0.0.1");
+
     broker.restart();
     assert_eq!(sink.send(&numbered("t/a", 2)).await, delivered(2));
+
     sink.check().await.unwrap();
 }
 
@@ -263,8 +279,10 @@ async fn a_wrong_password_or_a_missing_permission_makes_messages_wait() {
         assert_waits(&login("hunter2").send(&numbered("t/a", 1)).await, "check username");
         assert_eq!(login("right").send(&numbered("t/a", 1)).await, delivered(1));
     }
+
     let mut sink = sink(broker.port, json!({"username": "me", "password": "right"}));
     assert_waits(&sink.send(&numbered("other", 2)).await, "refused a message: reason 0x87");
+
     let outcome = sink.send(&numbered("$events/gap", 1)).await;
     assert!(outcome.rejected()[0].1.contains("brokers reserve"), "{outcome:?}");
 }
@@ -276,10 +294,12 @@ async fn tls_works_and_each_connection_failure_has_its_own_message() {
         "allow_anonymous true\ncafile {dir}/ca\ncertfile {dir}/cert\nkeyfile {dir}/key\nrequire_certificate true";
     let Some(secure) = Mosquitto::start(config, &[("ca", &ca), ("cert", &certificate), ("key", &key)]) else { return };
     let Some(plain) = Mosquitto::open() else { return };
+
     let tls = |port: u16, tls: Value| sink(port, json!({"url": format!("mqtts://127.0.0.1:{port}"), "tls": tls}));
     let batch = [record(0, "t/a", "k", vec![1; 1_000_000])];
     let mut trusted = tls(secure.port, json!({"ca": ca, "certificate": certificate, "key": key}));
     assert_eq!(trusted.send(&batch).await, delivered(1));
+
     let (_socket, closed) = closed_port();
     for (mut sink, reason) in [
         (sink(closed, json!({})), "connection refused"),

@@ -137,6 +137,7 @@ impl Exporter {
             .as_str()
             .strip_prefix("$source/")
             .filter(|_| record.address.is_empty() && record.username.is_empty());
+
         let sources = self.sources.load();
         let endpoint = name.and_then(|name| sources.get(name)).map(|source| source.endpoint());
         self.plan_after(Some(hop), record, endpoint.as_deref(), if_full)
@@ -150,20 +151,24 @@ impl Exporter {
         if_full: IfFull,
     ) -> Result<PlannedExports, FullSink> {
         let Some(log) = &self.log else { return Ok(PlannedExports { group: InboxGroup(0), exports: Vec::new() }) };
+
         // New sinks take effect before new rules, so this order finds every sink of these rules.
         let rules = self.rules.load();
         let mut results = SmallVec::<[_; 2]>::new();
         let group = log.group_of(&record.client_id);
         let sinks = self.sinks.load();
         let fields = RecordFields::new(record).on_node(&self.config.node_name);
+
         let empty = Export {
             record: self.no_record.clone(),
             unix_ms: record.id.time().unix_ms(),
             spools: Vec::new(),
             dropped: Vec::new(),
         };
+
         let copies = hop.map_or(1, |hop| hop.copies);
         let context = Context { record, node: &self.config.node_name, copies };
+
         // Fails if a full spool rejects the message. Without an output, the record is that of a failure.
         let add_sinks = |export: &mut Export, rule: &CompiledRule, output: Option<&Record>| {
             // Format 7 has promised that the failure of such a rule rejects no message.
@@ -176,10 +181,12 @@ impl Exporter {
                 {
                     continue;
                 }
+
                 let is_full = match output {
                     Some(output) => self.is_full_for(name, sink, output, if_full),
                     None => !self.keeps_rule_failure(name, sink, record),
                 };
+
                 match is_full {
                     false => export.spools.push(id),
                     true if hop.is_some_and(|hop| self.may_overfill(hop, name, sink)) => export.spools.push(id),
@@ -189,10 +196,13 @@ impl Exporter {
                     true => export.dropped.push(id),
                 }
             }
+
             Ok(())
         };
+
         let mut dead_letters = Vec::new();
         let mut unevaluated = 0;
+
         // All `SELECT *` rules and the history share one copy.
         let mut unchanged = empty.clone();
         let mut exports = Vec::new();
@@ -202,6 +212,7 @@ impl Exporter {
             if matches!(evaluation.output, Ok(RuleOutput::NotSelected)) {
                 continue;
             }
+
             let result = RuleResult::of(&evaluation.output);
             if let Some((error, reason)) = evaluation.error().zip(evaluation.failure_reason()) {
                 let letter = dead_letters.push_mut(empty.clone());
@@ -211,18 +222,22 @@ impl Exporter {
                     self.report_rule_failure(&rule.name, record, error);
                     return Err(FullSink { rule_failure: Some(reason), ..full });
                 }
+
                 if !letter.spools.is_empty() {
                     letter.record = Arc::new(evaluation.failure_letter(reason));
                 }
             }
+
             unevaluated += usize::from(evaluation.is_skipped_without_dead_letter(&fields));
             results.push((&rule.name, result, evaluation.error().cloned()));
+
             if matches!(evaluation.output, Ok(RuleOutput::Unchanged)) {
                 let start = unchanged.spools.len();
                 add_sinks(&mut unchanged, rule, Some(record))?;
                 passing.extend(Some((rule, start..unchanged.spools.len())).filter(|(_, added)| !added.is_empty()));
                 continue;
             }
+
             for (output, encoded) in evaluation.outputs(&sinks) {
                 add_sinks(
                     exports.push_mut(Export { record: Arc::new(encoded), ..empty.clone() }),
@@ -231,44 +246,55 @@ impl Exporter {
                 )?;
             }
         }
+
         // Counted only now, because a message that is rejected for a full spool is evaluated again.
         if unevaluated > 0 && record.message.qos > QoS::AtMostOnce {
             self.accounting.record_loss(Loss::of_client(LossReason::EvaluationFailed, &record.client_id), unevaluated);
         }
+
         for (rule, result, error) in results {
             self.rule_counters.record(rule, result);
             if let Some(error) = error {
                 self.report_rule_failure(rule, record, &error);
             }
         }
+
         for history in self.histories(&record.message.topic) {
             match if_full != IfFull::Overdraw && log.wait_for_capacity(group).is_some() {
                 true => counter!(HISTORY_SKIPPED).increment(1),
                 false => unchanged.spools.push(history),
             }
         }
+
         if !unchanged.spools.is_empty() {
             unchanged.record = Arc::new(context.encode_unchanged(&passing, &unchanged.spools));
         }
+
         exports.extend(lookalikes::separate(&mut unchanged, record, &sinks));
         exports
             .iter_mut()
             .filter(|export| export.spools.is_empty())
             .for_each(|export| export.record = empty.record.clone());
+
         exports.reserve_exact(1);
         exports.push(unchanged);
+
         let received = hop.map_or_else(|| BridgedPayload::of_received(&record.message), |hop| hop.bridged);
         if let Some(payload) = received {
             bridged::mark(&mut exports, payload, &sinks);
         }
+
         chains::count_copies(&mut exports, record, copies, &sinks);
+
         // Added only now, because the steps above would encode them again as deliverable records.
         exports.extend(dead_letters);
+
         // Each record of a `FOREACH` repeats the names of its sinks.
         let overhead: usize =
             exports.iter().map(|export| export.bytes() - export.record.0.len() + STAMP_BYTES_MAX).sum();
         oversized::replace(&mut exports, record, oversized::RECORD_BYTES_MAX.saturating_sub(overhead));
         exports.retain(|export| !export.spools.is_empty() || !export.dropped.is_empty());
+
         let now = log.record_time();
         let stored = exports.iter_mut().filter(|export| !export.spools.is_empty());
         stored.for_each(|export| stamp_record(Arc::make_mut(&mut export.record), now));
@@ -327,9 +353,11 @@ impl Exporter {
         if usage.disk.is_exhausted {
             return 0;
         }
+
         if let Some(share) = usage.shares.get(name) {
             return *share;
         }
+
         let total = self.config.spool_bytes.min(usage.disk.bytes);
         let sinks = self.sinks.load();
         let space = total - Option::as_ref(&self.history.load()).map_or(0, |one| shares::history_reserve(total, one));
@@ -427,12 +455,14 @@ impl Exporter {
         let Some(planned) = self.plan(record, None, IfFull::Overdraw).filter(|one| !one.exports.is_empty()) else {
             return;
         };
+
         let is_congested = |group| self.log.as_ref().is_some_and(|log| log.wait_for_capacity(group).is_some());
         if self.groups_of(&planned).any(is_congested) {
             self.record_unproposed_drops(&planned);
             let loss = Loss::of_client(LossReason::EventsFull, &record.client_id);
             return self.accounting.record_loss(loss.guaranteed_if(planned.is_required()), 1);
         }
+
         drop(self.propose(&planned, incarnation, None));
     }
 
@@ -440,11 +470,13 @@ impl Exporter {
     pub async fn refresh_usage(&self, serving_nodes: usize) {
         self.usage.lock().nodes = serving_nodes as u64;
         let Some(log) = self.log.as_ref() else { return };
+
         let refresh = async |group| {
             let response = match log.query_local(group, &Query::Spools) {
                 Some(response) => Some(response),
                 None => log.query(group, Query::Spools).await.ok().map(|(_, response)| response),
             };
+
             if let Some(InboxQueryResponse::Spools(spools)) = response {
                 // The group does not know the records that still wait on this node.
                 let queued = log.queued_spool_bytes(group);

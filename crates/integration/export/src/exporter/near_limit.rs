@@ -26,20 +26,24 @@ impl Exporter {
         if if_full == IfFull::Overdraw {
             return self.is_full(name, sink, true);
         }
+
         let mut usage = self.usage.lock();
         let limit = self.share_of(name, &mut usage).min(sink.spool_bytes_max);
         let used = usage.of_sink(name);
         if !is_near(used, limit) {
             return false;
         }
+
         if used >= limit || is_share_used(used, usage.unreported(name), limit, usage.nodes) {
             return true;
         }
+
         let failing = usage.failing_keys.get(name).filter(|keys| !keys.is_empty()).cloned();
         drop(usage);
         if failing.is_none() && !sink.is_republish() {
             return false;
         }
+
         match SinkKey::of(sink, record.clone()) {
             Some(key) => {
                 failing.is_some_and(|keys| keys.contains(&key) || keys.contains(&SinkKey::of_publisher(record)))
@@ -70,18 +74,21 @@ impl Exporter {
                     sink.is_republish() && sink.enabled && sink.when_full == WhenFull::Reject
                 };
                 let Some(sink) = sinks.get(name).filter(is_paced) else { continue };
+
                 let mut usage = self.usage.lock();
                 let limit = self.share_of(name, &mut usage).min(sink.spool_bytes_max);
                 let used = usage.of_sink(name);
                 if pressure(used, limit) <= highest {
                     continue;
                 }
+
                 let backlog = used.saturating_sub(usage.progress(name).dead_bytes);
                 let waiting = usage
                     .failing_keys
                     .get(name)
                     .filter(|keys| matches!(keys.first(), Some(SinkKey::Target(_))))
                     .cloned();
+
                 drop(usage);
                 let mut keys = records.iter().filter_map(|one| SinkKey::of(sink, decode_record(&one.record)?));
                 if waiting.is_none_or(|waiting| keys.any(|key| waiting.contains(&key))) {
@@ -89,6 +96,7 @@ impl Exporter {
                 }
             }
         }
+
         highest
     }
 
@@ -152,6 +160,7 @@ mod tests {
                     *queued += MIB;
                 }
             }
+
             stored += queues.iter().map(|queued| (*queued).min(4 * MIB)).sum::<u64>();
             queues = queues.map(|queued| queued.saturating_sub(4 * MIB));
         }

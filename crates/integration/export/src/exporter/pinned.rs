@@ -37,6 +37,7 @@ impl Exporter {
     #[must_use]
     pub fn split(&self, planned: &PlannedExports) -> Option<(PlannedExports, Vec<PlannedExports>)> {
         self.groups_of(planned).find(|group| *group != planned.group)?;
+
         let mut exports = planned.exports.clone();
         let mut others = Vec::<PlannedExports>::new();
         for Export { record, unix_ms, spools, .. } in &mut exports {
@@ -48,16 +49,20 @@ impl Exporter {
                     spools: vec![spool.clone()],
                     dropped: Vec::new(),
                 };
+
                 match others.iter_mut().find(|other| other.group == group) {
                     Some(other) => push_shared(&mut other.exports, moved),
                     None => others.push(PlannedExports { group, exports: vec![moved] }),
                 }
+
                 false
             });
+
             if spools.is_empty() {
                 *record = self.no_record.clone();
             }
         }
+
         exports.retain(|export| !export.spools.is_empty() || !export.dropped.is_empty());
         Some((PlannedExports { group: planned.group, exports }, others))
     }
@@ -73,6 +78,7 @@ impl Exporter {
         if split.as_ref().map_or(planned, |(own, _)| own).fits_with(operation_bytes) {
             return split;
         }
+
         let (exports, mut others) =
             split.map_or_else(|| (planned.exports.clone(), Vec::new()), |(own, others)| (own.exports, others));
         others.push(PlannedExports { group, exports });
@@ -107,6 +113,7 @@ impl Exporter {
             let republish = Republish { record: record.clone(), action: RepublishAction::Export(part.exports.clone()) };
             Some(log.propose(part.group, incarnation, Operation::Republish(Box::new(republish))))
         };
+
         match self.split(planned) {
             None => propose_parts(once(planned), propose),
             Some((own, others)) => propose_parts(once(&own).chain(&others), propose),

@@ -78,9 +78,11 @@ impl SpoolUsage {
             sink.total -= sink.by_group.remove(&group).map_or(0, |bytes| bytes.total);
             !sink.by_group.is_empty()
         });
+
         for (id, spool) in spools {
             self.count(group, id, GroupBytes { total: spool.pending_bytes(), unreported: 0 });
         }
+
         self.reports.insert(group, spools.iter().cloned().collect());
         self.shares.clear();
     }
@@ -111,6 +113,7 @@ impl SpoolUsage {
                 progress.failing_bytes += spools.main.pending_bytes() + spools.retries.pending_bytes();
             }
         }
+
         progress
     }
 
@@ -130,11 +133,14 @@ mod tests {
         let sink = SpoolId::Sink("out".into());
         usage.add(InboxGroup(0), &sink, 1);
         usage.add(InboxGroup(1), &sink, 20);
+
         let spool = Spool { tail: SpoolPosition { offset: 300, sequence: 1 }, ..Spool::default() };
         usage.set(InboxGroup(0), &[(sink, spool.clone()), (SpoolId::DeadLetters("out".into()), spool)]);
         assert_eq!((usage.of_sink("out"), usage.unreported("out"), usage.of_sink("other")), (620, 20, 0));
+
         usage.set(InboxGroup(1), &[]);
         assert_eq!((usage.of_sink("out"), usage.unreported("out")), (600, 0));
+
         usage.set(InboxGroup(0), &[]);
         assert!(usage.by_sink.is_empty());
     }

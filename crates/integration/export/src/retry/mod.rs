@@ -32,22 +32,26 @@ pub(crate) fn plan(rules: &[CompiledRule], sinks: &Sinks, sink: &str, stored: En
         });
         return RetriedRecord { records: vec![stored], warning };
     };
+
     let retry = Retry { rules, sinks, sink };
     let as_stored = |problem: Option<&str>| RetriedRecord {
         records: vec![stored.clone()],
         warning: problem.map(|problem| format!("queued with the old output: rule {:?} {problem}", first.rule)),
     };
+
     match retry.rule_of(first, &record) {
         Ok(rule) if is_deliverable && rule.fingerprint == first.fingerprint => return as_stored(None),
         Err(problem) if is_deliverable => return as_stored(Some(problem)),
         _ => {}
     }
+
     let Some(original) = first.original(record) else {
         return as_stored(Some(
             "has changed, but the original payload was above its keep_input_bytes; adapt the sink or its target to the \
              old output, or publish the message again",
         ));
     };
+
     let mut exports = Vec::new();
     for provenance in &provenances {
         exports.extend(retry.evaluate(provenance, &original).unwrap_or_else(|problem| {
@@ -57,13 +61,16 @@ pub(crate) fn plan(rules: &[CompiledRule], sinks: &Sinks, sink: &str, stored: En
             vec![retry.export(provenance.append_to(encode_undeliverable(&original, reason)))]
         }));
     }
+
     let overhead = exports.len() * (EncodedRecord::HEADER_BYTES + STAMP_BYTES_MAX);
     oversized::replace(&mut exports, &original, oversized::RECORD_BYTES_MAX.saturating_sub(overhead));
     exports.retain(|export| !export.spools.is_empty());
+
     let mut records: Vec<_> = exports.into_iter().map(|export| Arc::unwrap_or_clone(export.record)).collect();
     if let Some(at) = record_stamp(&stored) {
         records.iter_mut().for_each(|record| stamp_record(record, at));
     }
+
     let warning = records.iter().find_map(DeadLetter::decode).map(|letter| format!("failed again: {}", letter.reason));
     RetriedRecord { records, warning }
 }
@@ -110,6 +117,7 @@ impl Retry<'_> {
             }
             _ => evaluation.outputs(self.sinks).map(|(_, encoded)| self.export(encoded)).collect(),
         };
+
         chains::count_copies(&mut exports, record, context.copies, self.sinks);
         exports.extend(evaluation.failure_reason().map(|reason| self.export(evaluation.failure_letter(reason))));
         Ok(exports)

@@ -55,6 +55,7 @@ async fn read_stored(
     if read.offsets.is_empty() {
         return Ok(None);
     }
+
     match read_spool(node.replication.groups(), &read).await {
         Ok(SpoolPage::Records(records)) => Ok(records.into_iter().next()),
         Ok(SpoolPage::RemovedBefore(_)) => Ok(None),
@@ -69,6 +70,7 @@ async fn read_oldest(node: &Integration, group: &GroupSpools, sink: &str) -> Res
     let to = from.after(&stored);
     let deferred = if matches!(id, SpoolId::Retries(_)) { Deferred::decode(&stored) } else { None };
     let (sequence, record) = deferred.map_or((from.sequence, stored), |one| (one.sequence, one.record));
+
     // The number differs for a sink that was created again, and the time for a restored cluster. A record keeps its
     // position in the retry spool.
     let position = format!("{}-{}-{}-{sequence}", group.group.0, spools.main.number, spools.main.created_ms);
@@ -93,15 +95,18 @@ pub(super) async fn list(node: &Integration, sink: &str) -> Result<Vec<BlockingR
         if waits_for_other_groups(node, &group, sink).await {
             continue;
         }
+
         let Some(Oldest { position, record, error, pending, .. }) = read_oldest(node, &group, sink).await? else {
             continue;
         };
+
         let has_waited = Clock::of(&node.replication).ages().age_ms(&record).is_none_or(|age| age >= WAIT_MS_MIN);
         let record = decode_record(&record);
         if error.is_some() || has_waited {
             blocking.push(BlockingRecord { position, error, pending, record });
         }
     }
+
     Ok(blocking)
 }
 
@@ -113,6 +118,7 @@ pub(super) async fn skip(node: &Integration, sink: &str, position: &str) -> Resu
         }
         sleep(RETRY_DELAY).await;
     }
+
     Ok(())
 }
 
@@ -126,10 +132,12 @@ async fn skip_in_database(
 ) -> Result<(), IntegrationError> {
     let settings = node.sinks.load().get(sink).cloned().ok_or(IntegrationError::NotFound)?;
     let SinkTarget::Postgres(target) = &settings.target else { return Ok(()) };
+
     let spool = SinkSpools::of(&group.spools, sink).main;
     let ages = Clock::of(&node.replication).ages();
     let renderer = Renderer::new((&*node.config.cluster_id, group.group), sink, settings.clone(), &spool, ages);
     let Ok(record) = renderer.render(sequence, record) else { return Ok(()) };
+
     let skipped = rollcall_connectors::postgres::skip(target, connection_test::context(node, sink), &record, reason);
     match timeout(DATABASE_TIMEOUT, skipped).await {
         Ok(Ok(true)) => Ok(()),
@@ -146,9 +154,11 @@ async fn try_skip(node: &Integration, sink: &str, position: &str) -> Result<bool
     let oldest = read_oldest(node, group, sink).await?.filter(|oldest| oldest.position == position);
     let Oldest { sequence, record, error, advance, .. } = oldest.ok_or(IntegrationError::NotBlocking)?;
     let Some(mut advance) = advance else { return Ok(false) };
+
     let reason = error.map_or_else(|| SKIP_REASON.to_owned(), |error| format!("{SKIP_REASON}: {error}"));
     skip_in_database(node, group, sink, (sequence, &record), &reason).await?;
     advance.moved.push(Arc::new(DeadLetter { failed_at_ms: wall_clock().unix_ms(), reason, record }.encode()));
+
     let change = InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance)));
     match node.replication.inboxes().propose_maintenance(group.group, change).await {
         Ok(Outcome::Done) => {

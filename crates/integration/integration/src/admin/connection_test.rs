@@ -50,6 +50,7 @@ pub(super) async fn run(
                 rollcall_connectors::source(&source.target, context.clone()).check().await
             }
         };
+
         let Err(error) = result else { return warnings(node, name, &settings).await };
         match exact_client(&settings, context).filter(|_| began.elapsed() < REFUSAL_TIME_MAX) {
             None => Err(error),
@@ -59,6 +60,7 @@ pub(super) async fn run(
             Some((_, client)) => client.check_exact_id().await.map(|()| Vec::new()),
         }
     };
+
     timeout(TEST_TIMEOUT, check).await.unwrap_or_else(|_| Err(timed_out()))
 }
 
@@ -88,6 +90,7 @@ pub(super) async fn send(
         may_report_disconnect: false,
         received_at: Instant::now().into_std(),
     }];
+
     let mut connector = rollcall_connectors::http::sink(target, context(node, name));
     let mut outcome = timeout(TEST_TIMEOUT, connector.send(&batch)).await.map_err(|_| timed_out())?;
     match outcome.records.pop() {
@@ -101,11 +104,13 @@ pub(super) async fn send(
 async fn warnings(node: &Integration, name: &str, settings: &ConnectorSettings) -> Result<Vec<String>, ConnectorError> {
     let ConnectorSettings::Sink(sink) = settings else { return Ok(Vec::new()) };
     let SinkTarget::Postgres(target) = &sink.target else { return Ok(Vec::new()) };
+
     let outputs = NamedOutputs::of_sink(name, sink, &node.rules.load());
     let unused = unused_outputs(target, context(node, name), &outputs).await?;
     if unused.is_some() || !sink.enabled || node.sinks.load().get(name) != Some(sink) {
         return Ok(Vec::from_iter(unused));
     }
+
     let recent = Finding::Discarded.current(name, &GroupSpools::of_all(node).await.unwrap_or_default());
     Ok(Vec::from_iter(recent.map(|cause| format!("reported in the last minute: {cause}"))))
 }
@@ -132,6 +137,7 @@ fn is_in_use(node: &Integration, client_id: &str) -> bool {
         SourceTarget::Mqtt(mqtt) => mqtt.client_id.as_deref() == Some(client_id),
         _ => false,
     };
+
     let by_sink = sinks.values().filter(|sink| sink.enabled).any(|sink| {
         let SinkTarget::Mqtt(mqtt) = &sink.target else { return false };
         match &mqtt.source {
@@ -139,6 +145,7 @@ fn is_in_use(node: &Integration, client_id: &str) -> bool {
             None => mqtt.exact_client_id && mqtt.client_id.as_deref() == Some(client_id),
         }
     });
+
     by_sink || sources.values().any(|source| source.enabled && has_id(&source.target))
 }
 
@@ -154,5 +161,6 @@ fn connection_owner(node: &Integration, settings: ConnectorSettings) -> Result<C
             .map(ConnectorSettings::Source)
             .ok_or_else(|| ConnectorError::new(format!("there is no MQTT source {name} with the same url")));
     }
+
     Ok(settings)
 }

@@ -93,6 +93,7 @@ async fn clear_spools(
     let ends = ends(&id, &groups, cursor).ok_or(IntegrationError::InvalidCursor)?;
     let mut cleared = ClearedDeadLetters::default();
     let mut lacks_space = false;
+
     let sink: Option<&str> = if let SpoolId::DeadLetters(name) = &id { Some(name) } else { None };
     let status_sink = sink.filter(|sink| resync::status_sinks(node).contains(*sink));
     let retried_sink = sink.filter(|_| is_retry);
@@ -104,13 +105,16 @@ async fn clear_spools(
             let mut letters = Vec::new();
             let mut to = spool.tail;
             let mut batch = None;
+
             if is_retry || status_sink.is_some() {
                 read.offsets.start = from.offset;
+
                 let page =
                     read_spool(node.replication.groups(), &read).await.map_err(|_| IntegrationError::Unavailable)?;
                 let SpoolPage::Records(page) = page else { break };
                 letters = page;
                 letters.truncate(usize::try_from(end - from.sequence).unwrap_or(usize::MAX));
+
                 if let Some(sink) = retried_sink {
                     batch = RetryBatch::plan(node, sink, &mut letters, deadline).await?;
                     if batch.is_none() {
@@ -118,8 +122,10 @@ async fn clear_spools(
                         break;
                     }
                 }
+
                 to = letters.iter().fold(from, |position, letter| position.after(letter));
             }
+
             // A retried event arrives after its client's later ones, and a deleted one never arrives.
             let resyncs = status_sink
                 .map_or_else(Vec::new, |sink| resync::requests_for(node, sink, resync::clients_of(&letters, is_retry)));
@@ -130,6 +136,7 @@ async fn clear_spools(
                 advance.moved.extend(letters.into_iter().filter(|_| is_retry).map(Arc::new));
                 SpoolChange::Advance(advance).with_resyncs(resyncs)
             };
+
             let change = InboxMaintenance::Spool(Box::new(change));
             match node.replication.inboxes().propose_maintenance(group.group, change).await {
                 Ok(Outcome::Done) => from = to,
@@ -137,20 +144,25 @@ async fn clear_spools(
                 Ok(_) => break,
                 Err(_) => return Err(IntegrationError::Unavailable),
             }
+
             if let Some(batch) = batch {
                 batch.add_warnings(&mut cleared.warnings);
             }
         }
+
         cleared.count += from.sequence - spool.head.sequence;
         cleared.remaining += end.saturating_sub(from.sequence);
     }
+
     if cleared.remaining > 0 && retried_sink.is_some() {
         cleared.next = Some(ends.iter().map(u64::to_string).collect::<Vec<_>>().join("."));
     }
+
     if cleared.count > 0 {
         tracing::info!(spool = ?id, ?action, count = cleared.count, "cleared dead letters");
     } else if lacks_space {
         cleared.warnings.insert(BACKLOG_WARNING.to_owned(), cleared.remaining);
     }
+
     Ok(cleared)
 }

@@ -70,6 +70,7 @@ pub(super) async fn connections(
     if !Option::as_ref(&node.history.load()).is_some_and(|history| history.connections) {
         return Err(IntegrationError::HistoryOff);
     }
+
     let group = node.replication.inboxes().group_of(client_id);
     let search = async |times: RangeInclusive<u64>, cursor: Option<&str>, limit| {
         let (read, earliest_ms) = locate(node, group, SpoolId::ConnectionHistory, &times).await?;
@@ -77,16 +78,19 @@ pub(super) async fn connections(
         let select = select(node, times, move |record| record.client_id == client_id)?;
         Ok((scan::page(node, vec![read], select, cursor, limit).await?, earliest_ms))
     };
+
     let (events, earliest_ms) = search(times.clone(), query.cursor.as_deref(), query.limit).await?;
     let start_ms = query.from_ms.max(wall_clock_before(Duration::from_millis(age_ms_max(node)?)).unix_ms());
     let covered = earliest_ms.map(|earliest| earliest.max(start_ms)..=wall_clock().unix_ms().min(*times.end()));
     let Some(covered) = covered.filter(|covered| covered.start() < covered.end() && query.cursor.is_none()) else {
         return Ok(ConnectionHistory { events, covered_and_online_ms: None });
     };
+
     let presence =
         node.replication.queries().presence(client_id.clone()).await.map_err(|_| IntegrationError::Unavailable)?;
     let last_change =
         presence.client.map(|client| (client.facts.epoch.0, client.facts.node.is_some(), client.facts.since.0));
+
     // A connection that outlasts the requested time is known only from its later disconnect.
     let (all, _) = search(*covered.start()..=u64::MAX, None, EVENTS_MAX).await?;
     let period = Period::new(covered, gaps(node, group).await?, presence.lease_ms);

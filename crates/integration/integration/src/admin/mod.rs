@@ -122,6 +122,7 @@ impl IntegrationAdmin for Integration {
             HistoryKind::PATH => vec![SpoolId::MessageHistory, SpoolId::ConnectionHistory],
             _ => return,
         };
+
         let is_removed =
             |all: Vec<GroupSpools>| all.iter().all(|group| ids.iter().all(|id| !group.spools.contains_key(id)));
         let removed = async {

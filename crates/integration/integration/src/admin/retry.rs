@@ -40,19 +40,24 @@ impl RetryBatch {
             for letter in decoded {
                 batch.letters += 1;
                 let Some(letter) = letter else { continue };
+
                 let mut retried = exporter.retry(&name, letter.record);
                 retried.records.iter_mut().for_each(|record| retain_only::mark_retried(record, &letter.reason));
                 batch.bytes += size(&retried.records);
                 batch.records.extend(retried.records);
                 batch.warnings.extend(retried.warning);
+
                 if batch.bytes >= BATCH_BYTES.min(limit / BATCH_DIVISOR) || Instant::now() >= deadline {
                     break;
                 }
             }
+
             batch
         };
+
         let batch = run_blocking(evaluate).await.map_err(|_| IntegrationError::Unavailable)?;
         letters.truncate(batch.letters);
+
         let growth = batch.bytes.saturating_sub(size(letters));
         while growth > 0 && !has_space(node, sink, growth, limit).await? {
             if Instant::now() >= deadline {
@@ -60,6 +65,7 @@ impl RetryBatch {
             }
             sleep(SPACE_CHECK_INTERVAL).await;
         }
+
         Ok(Some(batch))
     }
 
@@ -71,6 +77,7 @@ impl RetryBatch {
         advance: Advance,
     ) -> Result<SpoolChange, IntegrationError> {
         let mut moved = retried_records::prepare(node, sink, std::mem::take(&mut self.records)).await?;
+
         // Only a record of format 8 has a provenance, and so more than one output.
         let additional = moved.split_off(self.letters.min(moved.len()));
         let advance = Advance { moved, ..advance };
@@ -103,5 +110,6 @@ async fn has_space(node: &Integration, sink: &str, growth: u64, limit: u64) -> R
         used += spools.bytes();
         backlog += spools.main.pending_bytes() + spools.retries.pending_bytes();
     }
+
     Ok(used + growth <= limit / 2 || (backlog <= limit / BATCH_DIVISOR && used / 2 <= limit))
 }

@@ -53,9 +53,11 @@ pub(super) async fn collect(node: &Integration) -> ClusterRuleCounts {
             all.unanswered.push(member);
             continue;
         };
+
         for (rule, sum) in &mut all.rules {
             *sum += counts.get(rule).cloned().unwrap_or_default();
         }
     }
+
     all
 }

@@ -41,6 +41,7 @@ impl<T: Send + 'static> GroupScan<T> {
                 return Ok(());
             }
         };
+
         let select = select.clone();
         let mut offset = self.read.offsets.start;
         let scan = move || {
@@ -50,8 +51,10 @@ impl<T: Send + 'static> GroupScan<T> {
                 selected.extend(select(&record).map(|(unix_ms, item)| Selected { offset, bytes, unix_ms, item }));
                 offset += bytes;
             }
+
             (selected, offset)
         };
+
         (self.selected, self.read.offsets.start) = run_blocking(scan).await?;
         Ok(())
     }
@@ -73,6 +76,7 @@ fn resume(reads: &mut [SpoolRead], cursor: &str) -> Option<()> {
             read.offsets.start = read.offsets.start.max(offset);
         }
     }
+
     parts.next().is_none().then_some(())
 }
 
@@ -84,6 +88,7 @@ pub(super) async fn page<T: Send + 'static>(
     limit: usize,
 ) -> Result<Page<T>, IntegrationError> {
     cursor.map_or(Some(()), |cursor| resume(&mut reads, cursor)).ok_or(IntegrationError::InvalidCursor)?;
+
     let mut scans: Vec<_> = reads.into_iter().map(|read| GroupScan { read, selected: VecDeque::new() }).collect();
     let deadline = Instant::now() + PAGE_DURATION;
     let mut items = Vec::new();
@@ -95,17 +100,21 @@ pub(super) async fn page<T: Send + 'static>(
                 io::ErrorKind::InvalidData if cursor.is_some() => IntegrationError::InvalidCursor,
                 _ => IntegrationError::Unavailable,
             })?;
+
             if scan.needs_read() && Instant::now() >= deadline {
                 break;
             }
+
             continue;
         }
+
         let oldest =
             scans.iter_mut().filter_map(|scan| Some((scan.selected.front()?.unix_ms, scan))).min_by_key(|(at, _)| *at);
         let Some(next) = oldest.and_then(|(_, scan)| scan.selected.pop_front()) else { break };
         bytes += next.bytes;
         items.push(next.item);
     }
+
     let has_more = scans.iter().any(|scan| !scan.selected.is_empty() || !scan.read.offsets.is_empty());
     Ok(Page { items, next: has_more.then(|| scans.iter().map(GroupScan::cursor).collect::<Vec<_>>().join(".")) })
 }

@@ -19,6 +19,7 @@ pub(crate) async fn of_sink(node: &Integration, name: &str, sink: &CompiledSink,
         spool_bytes_max: node.broker.exporter.spool_limit(name, sink),
         ..SinkStatus::default()
     };
+
     let mut lags = Vec::new();
     for group in groups {
         let spools = SinkSpools::of(&group.spools, name);
@@ -26,15 +27,19 @@ pub(crate) async fn of_sink(node: &Integration, name: &str, sink: &CompiledSink,
         status.delivered += spools.delivered();
         status.dropped_expired += spools.dead.dropped;
         status.pending += spools.pending();
+
         status.dead += spools.dead.pending_records();
         status.dropped_spool_full += spools.main.dropped;
         status.dropped_deleted += spools.dead.head.sequence - spools.dead.moved;
         status.spool_bytes += spools.bytes();
+
         if spools.pending() > 0 {
             lags.push(timeout(READ_TIMEOUT, lag_ms(node, group, spools.oldest(name).0)));
         }
+
         status.health = worse(status.health, spools.main.health);
     }
+
     status.oldest_pending_age_ms = longest(join_all(lags).await.into_iter().map(|lag| lag.ok().flatten()));
     findings::add_to_status(&mut status, name, groups);
     status.is_full =
@@ -75,6 +80,7 @@ async fn lag_ms(node: &Integration, group: &GroupSpools, id: SpoolId) -> Option<
             SpoolPage::RemovedBefore(_) => return None,
         }
     }
+
     // A compaction moves the records of a retry spool beyond the tail that the query saw.
     matches!(id, SpoolId::Sink(_)).then_some(0)
 }

@@ -64,6 +64,7 @@ impl Period {
             Some((epoch, false, since)) => _ = by_epoch.entry(epoch).and_modify(|(_, end)| *end = end.or(Some(since))),
             None => {}
         }
+
         // A connection ends when the next one starts, at the latest.
         let mut total = 0;
         let mut limit = u64::MAX;
@@ -74,6 +75,7 @@ impl Period {
             total += self.recorded_ms(start, end);
             limit = limit.min(start);
         }
+
         total
     }
 
@@ -98,6 +100,7 @@ impl Period {
             total += gap.from_ms.min(end).saturating_sub(start);
             start = start.max(gap.to_ms);
         }
+
         total + end.saturating_sub(start)
     }
 }
@@ -137,6 +140,7 @@ mod tests {
             to_ms,
             is_outage: true,
         });
+
         let period = Period::new(0..=200_000, gaps.to_vec(), 5_000);
         assert_eq!(period.covered_ms(), 200_000);
         assert_eq!(online_in(&period, &[(1, 8_000, Some(96_000))], None), 2_000, "reported after two restarts");

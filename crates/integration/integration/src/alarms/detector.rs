@@ -41,15 +41,18 @@ impl Detector {
         let baseline = self.baseline.replace(0);
         let mut alarms = Vec::new();
         self.sinks.retain(|name, _| sample.sinks.contains_key(name));
+
         for (name, status) in sample.sinks {
             let watch = self.sinks.entry(name.clone()).or_insert_with(|| SinkWatch::new(baseline));
             alarms.extend(watch.update(&name, status, now));
         }
+
         self.sources.retain(|name, _| sample.sources.contains_key(name));
         for (name, status) in sample.sources {
             let watch = self.sources.entry(name.clone()).or_insert_with(|| SourceWatch::new(baseline));
             alarms.extend(watch.update(&name, status, now));
         }
+
         self.rule_failures.retain(|name, _| sample.rules.contains_key(name));
         for (name, counts) in sample.rules {
             let failures = self.rule_failures.entry(name.clone()).or_insert_with(|| Increase::new(Some(0)));
@@ -59,6 +62,7 @@ impl Detector {
                 alarms.push(Alarm::about(AlarmKind::RuleFailing, name, message));
             }
         }
+
         self.waiting_feeds.retain(|feed, _| sample.waiting_feeds.contains(feed));
         for feed @ (partition, _) in sample.waiting_feeds {
             let waiting = self.waiting_feeds.entry(feed).or_default();
@@ -68,6 +72,7 @@ impl Detector {
                 alarms.push(Alarm::about(AlarmKind::EventExportStalled, partition.to_string(), message));
             }
         }
+
         alarms
     }
 
@@ -97,6 +102,7 @@ impl SinkWatch {
         let lag_ms = status.oldest_pending_age_ms.or((status.pending == 0).then_some(0));
         self.lag = lag_ms.map_or(self.lag, Duration::from_millis);
         self.unknown_lag.observe(lag_ms.is_none().then_some("its oldest pending record cannot be read"), now);
+
         let error = match &status.health {
             Health::Failing(error) if status.is_enabled => Some(error.as_str()),
             _ => None,
@@ -111,33 +117,41 @@ impl SinkWatch {
             Some(status) => self.observe(status, now),
             None => self.unknown_lag.observe(Some(GROUP_UNAVAILABLE), now),
         }
+
         let mut alarms = Vec::new();
         let mut raise = |kind, text: String| alarms.push(Alarm::about(kind, name, format!("sink {name} {text}")));
+
         if let Some((seconds, cause)) = self.unknown_lag.lasting(LAG_MAX) {
             raise(AlarmKind::SinkLagging, format!("has had an unknown lag for {seconds} s: {cause}"));
         }
+
         let Some(status) = &self.status else { return alarms };
         if let Some(text) = self.failure.describe(FAILURE_DURATION) {
             raise(AlarmKind::SinkFailing, text);
         }
+
         if self.lag > LAG_MAX {
             let cause = match &status.health {
                 _ if !status.is_enabled => ": the sink is disabled".to_owned(),
                 Health::Failing(error) => format!(": {error}"),
                 _ => String::new(),
             };
+
             let seconds = self.lag.as_secs();
             let pending = status.pending;
             raise(AlarmKind::SinkLagging, format!("is {seconds} s behind, with {pending} pending records{cause}"));
         }
+
         if status.dead > 0 {
             let text = format!("has {} dead letters; see `rollcall sinks dead-letters {name}`", status.dead);
             raise(AlarmKind::SinkDeadLetters, text);
         }
+
         for problems in status.problems.chunk_by(|one, other| one.0 == other.0) {
             let texts: Vec<_> = problems.iter().map(|(_, text)| text.as_str()).collect();
             raise(problems[0].0, format!("reports that {}", texts.join(". Also, ")));
         }
+
         let dropped = self.drops.observe(status.dropped_spool_full, now).map(|n| format!("has dropped {n} records"));
         let full = self.full.lasting(Duration::ZERO).map(|(_, text)| text);
         if let Some(text) = dropped.as_deref().or(full) {
@@ -146,6 +160,7 @@ impl SinkWatch {
             let hint = "the limit depends on spool_bytes_max, integration.spool_bytes and the free disk space";
             raise(AlarmKind::SinkFull, format!("{text}; its spool uses {used} of {limit} bytes; {hint}"));
         }
+
         alarms
     }
 }
@@ -169,18 +184,22 @@ impl SourceWatch {
             Some(Health::Failing(error)) => Some(error.as_str()),
             Some(Health::Connected | Health::Compacting(_)) => None,
         };
+
         let is_enabled = status.as_ref().or(self.status.as_ref()).is_none_or(|status| status.is_enabled);
         self.failure.observe(cause.filter(|_| is_enabled), now);
         self.status = status.or(self.status.take());
+
         let mut alarms = Vec::new();
         if let Some(text) = self.failure.describe(FAILURE_DURATION) {
             let message = format!("source {name} {text}");
             alarms.push(Alarm::about(AlarmKind::SourceFailing, name, message));
         }
+
         if let Some(count) = self.status.as_ref().and_then(|status| self.drops.observe(status.dropped, now)) {
             let message = format!("source {name} has dropped {count} records; the node that runs it logs the reasons");
             alarms.push(Alarm::about(AlarmKind::SourceDropping, name, message));
         }
+
         if let Some(status) = self.status.as_ref().filter(|status| status.dead + status.retrying > 0) {
             let SourceStatus { dead, retrying, spool_bytes, spool_bytes_max, .. } = status;
             let message = format!(
@@ -189,6 +208,7 @@ impl SourceWatch {
             );
             alarms.push(Alarm::about(AlarmKind::SourceDeadLetters, name, message));
         }
+
         alarms
     }
 }
@@ -212,6 +232,7 @@ mod tests {
                 alarms = detector.update(sample.clone(), now);
             }
             assert!(alarms.iter().all(|one| one.message.contains(&one.subject) && !one.kind.makes_node_unready()));
+
             let names: Vec<_> = alarms.iter().map(|one| format!("{}:{}", one.kind.name(), one.subject)).collect();
             assert_eq!(names.join(" "), expected, "period {index}");
         }

@@ -35,17 +35,20 @@ impl IntegrationAlarms {
         let node = &self.node;
         let mut sample = sample_connectors(node).await;
         sample.rules = node.broker.exporter.rule_counters.counts();
+
         if node.exports_feeds() {
             let partitions = 0..node.replication.groups().topology().partitions;
             let feeds = join_all(partitions.map(|partition| waiting_feed(node, PartitionId(partition)))).await;
             sample.waiting_feeds = feeds.into_iter().flatten().collect();
         }
+
         let stalled_before = self.detector.stalled_feeds();
         let alarms = self.detector.update(sample, Instant::now());
         let stalled = self.detector.stalled_feeds();
         for partition in stalled.symmetric_difference(&stalled_before) {
             metrics::set_export_stalled(*partition, stalled.contains(partition));
         }
+
         alarms
     }
 }
@@ -57,6 +60,7 @@ async fn sample_connectors(node: &Integration) -> Sample {
     if sinks.is_empty() && sources.is_empty() {
         return sample;
     }
+
     let replies = join_all(node.replication.groups().inbox_groups().map(|group| GroupSpools::of(node, group))).await;
     let is_complete = !replies.is_empty() && replies.iter().all(Result::is_ok);
     let groups: Vec<_> = replies.into_iter().flatten().collect();
@@ -64,10 +68,12 @@ async fn sample_connectors(node: &Integration) -> Sample {
         let status = if is_complete { Some(status::of_sink(node, name, sink, &groups).await) } else { None };
         sample.sinks.insert(name.to_string(), status);
     }
+
     for (name, settings) in sources.iter() {
         let group = groups.iter().find(|one| one.group == source::group_of(node, name));
         sample.sources.insert(name.to_string(), group.map(|group| status::of_source(node, name, settings, group)));
     }
+
     sample
 }
 
@@ -83,5 +89,6 @@ async fn waiting_feed(node: &Arc<Integration>, partition: PartitionId) -> Option
             read.is_none_or(|read| read.gap || !read.entries.is_empty())
         }
     };
+
     is_waiting.then_some((partition, offset))
 }

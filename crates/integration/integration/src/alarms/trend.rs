@@ -60,6 +60,7 @@ impl Failure {
         self.samples.push_back((now, cause.is_some()));
         self.intermittent = self.intermittent.take().filter(|(at, _)| now < *at + INTERMITTENT_RECOVERY_PERIOD);
         let Some(cause) = cause else { return };
+
         let mut failed = Duration::ZERO;
         let mut starts = 0;
         let mut was_failing = false;
@@ -70,12 +71,14 @@ impl Failure {
             }
             was_failing = is_failing;
         }
+
         // An alarm that is raised continues at a lower share, so that it does not alternate too.
         let is_intermittent = if self.intermittent.is_some() {
             failed > INTERMITTENT_PERIOD / 4
         } else {
             failed > INTERMITTENT_PERIOD / 2 && starts >= INTERMITTENT_STARTS_MIN
         };
+
         if is_intermittent {
             let failed = failed.as_secs();
             let period = INTERMITTENT_PERIOD.as_secs();

@@ -33,10 +33,12 @@ pub(crate) async fn release_moves(
     while !placement::is_stored(leader, name, sink) {
         sleep(CHECK_INTERVAL).await;
     }
+
     let pinned = placement::pinned_group(&leader.node, name, sink);
     while let Some((revision, _)) = leader.inspect(|spools| spools.placement(name)?.barrier()) {
         let release = SpoolChange::Placement(name.clone(), PlacementChange::Release(revision));
         let blocked = wait_for_groups(leader, name, pinned, revision, connector()).await;
+
         // The blocked groups learn it first, so that their retries replace no newer retained message.
         join_all(blocked.into_iter().map(|group| {
             tracing::warn!(sink = &**name, group = group.0, "sending newer records before a blocked backlog");
@@ -96,6 +98,7 @@ impl Backlog {
         self.refused_since = is_refusal(&spools.main.health).then_some(since);
         self.remaining = self.remaining.min(count);
         self.delivered = delivered;
+
         has_shrunk
     }
 
@@ -118,6 +121,7 @@ async fn wait_for_groups(
         let placement = placement::in_group(&leader.node, group, name).await.filter(|one| one.pinned == pinned)?;
         Some((group, placement, spools_in(leader, group, name).await?))
     };
+
     loop {
         let states = join_all(leader.node.replication.groups().inbox_groups().map(state_of)).await;
         let now = Instant::now();
@@ -125,17 +129,20 @@ async fn wait_for_groups(
             if placement.has_released(revision) {
                 return Vec::new();
             }
+
             let end = placement.end_before(revision).sequence;
             if backlogs.entry(*group).or_insert_with(|| Backlog::new(end, spools, now)).update(spools, now) {
                 stalled_since = now;
             }
         }
+
         // A group that has not stored the move may have any number of older records.
         let is_pending = |group: &InboxGroup| backlogs.get(group).is_none_or(|backlog| backlog.remaining > 0);
         let pending: Vec<_> = leader.node.replication.groups().inbox_groups().filter(is_pending).collect();
         if pending.is_empty() {
             return pending;
         }
+
         let is_refused = pending.iter().all(|group| backlogs.get(group).is_some_and(|one| one.is_refused(now)));
         if let Some(connector) = &mut connector
             && (is_refused || now - stalled_since > STALL_TIMEOUT / 2)
@@ -146,6 +153,7 @@ async fn wait_for_groups(
                 return pending;
             }
         }
+
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -184,6 +192,7 @@ mod tests {
     fn a_backlog_is_passed_early_only_if_it_is_refused_and_delivers_no_old_records() {
         let mut spools = SinkSpools::of(&BTreeMap::new(), "up");
         spools.main.tail.sequence = 10;
+
         let mut now = Instant::now();
         let mut backlog = Backlog::new(10, &spools, now);
         let refused = REFUSAL_TEXTS[0];

@@ -94,6 +94,7 @@ mod tests {
             spools: spools.iter().map(|name| SpoolId::Sink((*name).into())).collect(),
             dropped: dropped.iter().map(|name| SpoolId::Sink((*name).into())).collect(),
         };
+
         let mut batch = PinnedEvents::default();
         let mut later = export(&["a", "b"], &[]);
         batch.keep_dropping(&mut export(&["a"], &["b"]));

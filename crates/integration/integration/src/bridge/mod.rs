@@ -30,11 +30,13 @@ fn source_client(leader: &GroupLeader, name: &str) -> Option<Arc<Client>> {
     let sources = leader.node.sources.load();
     let (name, source) = sources.get_key_value(name)?;
     let SourceTarget::Mqtt(settings) = &source.target else { return None };
+
     let settings = &client_ids::effective_settings(leader, name, settings);
     if let Some(client) = clients.get(name).and_then(Weak::upgrade) {
         client.reconfigure(settings);
         return Some(client);
     }
+
     let client = Client::for_source(settings, leader.context(name, 0));
     clients.retain(|_, client| client.strong_count() > 0);
     clients.insert(name.clone(), Arc::downgrade(&client));
@@ -50,6 +52,7 @@ pub(crate) fn source(leader: &GroupLeader, target: &SourceTarget, context: Conte
         }
         _ => rollcall_connectors::source(target, context),
     };
+
     source_state::tracked(leader, &name, target, connector)
 }
 
@@ -71,21 +74,25 @@ pub(crate) async fn run_sink(
         release_moves(leader, name, sink, || None).await;
         return std::future::pending().await;
     }
+
     let client = match &settings.source {
         None => Client::for_sink(settings, leader.context(name, leader.group.0)),
         Some(source) => wait_for_source(leader, &id, source).await,
     };
+
     // A disabled source does not apply its changes itself.
     let follow_source = async {
         while settings.source.as_ref().is_none_or(|source| source_client(leader, source).is_some()) {
             sleep(CHECK_INTERVAL).await;
         }
     };
+
     let connector = || mqtt::sink_with_client(settings, client.clone());
     let mut backlogs = Vec::new();
     for group in leader.node.replication.groups().inbox_groups().filter(|group| *group != leader.group) {
         backlogs.push(backlog::deliver_from(leader, group, name, sink, connector()));
     }
+
     let has_other_groups = !backlogs.is_empty();
     let release_and_resend = async {
         release_moves(leader, name, sink, || Some(connector())).await;
@@ -94,6 +101,7 @@ pub(crate) async fn run_sink(
         }
         retained::run(leader, name, sink, settings, &client).await;
     };
+
     tokio::select! {
         () = deliver(log, connector().into(), Clock::of(&leader.node.replication), name.clone(), sink.clone()) => {}
         () = release_and_resend => {}

@@ -72,11 +72,13 @@ impl SinkLog for RemoteLog {
         let mut read = self.state.pending(&SpoolId::Sink(self.name.clone()), bytes_max);
         read.number = spool.number;
         read.offsets = offset..spool.tail.offset;
+
         let page = read_spool(self.leader.node.replication.groups(), &read).await?;
         if let SpoolPage::Records(records) = page {
             placement::stop_if_changed(&self.leader.node, &self.name, &self.settings, self.state.group).await;
             return Ok(records);
         }
+
         self.refresh().await;
         Ok(Vec::new())
     }
@@ -127,6 +129,7 @@ impl SinkLog for RemoteLog {
             }
             sleep(RETRY_DELAY).await;
         }
+
         self.refresh().await;
     }
 

@@ -62,6 +62,7 @@ pub(super) async fn run(
             completed = wanted;
         }
     }
+
     tracing::warn!(sink = &**name, "stopped resending retained messages, because the broker disconnects on them");
     std::future::pending().await
 }
@@ -83,14 +84,17 @@ impl Resender<'_> {
             while let Some(from) = next {
                 let page = store.matching(filter, from).await.ok()?;
                 let batch = self.render(page.messages);
+
                 // A message is retained before it reaches the spool.
                 if page.recent.iter().any(|(_, age)| *age < SPOOL_DELAY_MAX) {
                     sleep(CHECK_INTERVAL).await;
                 }
+
                 self.send_page(connection, batch).await?;
                 next = page.next;
             }
         }
+
         Some(())
     }
 
@@ -130,6 +134,7 @@ impl Resender<'_> {
                 address: "".into(),
                 message: Arc::new(message),
             };
+
             let (topic, key, record) = self.settings.render(record).ok()?;
             (!has_passed && !self.excluded.contains(&topic)).then(|| SinkRecord {
                 stream: stream.clone(),
@@ -143,6 +148,7 @@ impl Resender<'_> {
                 received_at: std::time::Instant::now(),
             })
         };
+
         messages.into_iter().zip(0..).filter_map(render).collect()
     }
 
@@ -151,14 +157,17 @@ impl Resender<'_> {
         let mut attempts = 0;
         let mut refused = 0;
         let mut reason = String::new();
+
         let client = self.client;
         let is_connected = || client.connection_number() == Some(connection);
         while !batch.is_empty() && attempts < ATTEMPTS_MAX {
             self.wait_for_backlog().await;
             self.leader.confirm().await;
+
             if !is_connected() {
                 break;
             }
+
             let before = batch.len();
             let mut outcomes = self.sink.send(&batch).await.records.into_iter();
             batch.retain(|record| match outcomes.next().unwrap_or_default() {
@@ -175,15 +184,18 @@ impl Resender<'_> {
                     false
                 }
             });
+
             attempts = if batch.len() < before { 0 } else { attempts + 1 };
             if attempts > 0 {
                 sleep(backoff.next(None)).await;
             }
         }
+
         let count: usize = refused + if is_connected() { batch.len() } else { 0 };
         if count > 0 {
             tracing::warn!(sink = &**self.name, count, ?reason, "cannot resend retained messages");
         }
+
         is_connected().then_some(())
     }
 }

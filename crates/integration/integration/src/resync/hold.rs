@@ -23,6 +23,7 @@ impl ResyncHold {
         if !timeout(PAGE_TIMEOUT, self.must_wait(leader, &advance)).await.unwrap_or(false) {
             return advance;
         }
+
         // A resync sends its next page only once the head has reached the previous one.
         if matches!(advance.spool, SpoolId::Sink(_))
             && let Some(last) = start_of_last_record(leader, &advance).await
@@ -30,6 +31,7 @@ impl ResyncHold {
             leader.change(SpoolChange::Advance(Advance { to: last, ..advance.clone() })).await;
             advance.from = last;
         }
+
         let mut changes = leader.watch();
         let next_page = async {
             while self.must_wait(leader, &advance).await {
@@ -38,6 +40,7 @@ impl ResyncHold {
                 }
             }
         };
+
         let _ = timeout(PAGE_TIMEOUT, next_page).await;
         advance
     }
@@ -48,17 +51,21 @@ impl ResyncHold {
         if stored != advance.to.sequence - advance.from.sequence {
             return false;
         }
+
         let id = SpoolId::Sink(name.clone());
         let (is_local, pages) = leader.inspect(|spools| (spools.resyncs().has_sink(name), spools.received_pages(&id)));
         if is_local {
             self.idle_at = None;
             return true;
         }
+
         if self.idle_at == Some(pages) || leader.node.broker.exporter.pinned_group(&id).is_none() {
             return false;
         }
+
         // Set first, so that a group that does not respond delays only one advance.
         self.idle_at = Some(pages);
+
         let is_remote = any_group_has_resync(leader, name).await;
         self.idle_at = (!is_remote).then_some(pages);
         is_remote
@@ -73,6 +80,7 @@ async fn any_group_has_resync(leader: &GroupLeader, sink: &Arc<str>) -> bool {
             return true;
         }
     }
+
     false
 }
 

@@ -27,6 +27,7 @@ pub(crate) async fn run(leader: &GroupLeader, name: &Arc<str>, sink: &CompiledSi
     if sink.load_destination.is_some() && sink.pinned_to(name).is_some() {
         sleep(PINNED_DELAY).await;
     }
+
     let stored = || leader.inspect(|spools| spools.initial_load(name));
     while sink.load_destination.is_some() || stored().is_some() {
         let wanted = fingerprint(name, sink, &leader.node.rules.load_full());
@@ -55,6 +56,7 @@ pub(crate) async fn is_loading(node: &Integration, name: &str, sink: &CompiledSi
             queries.extend(groups.inbox_groups().map(query));
         }
     }
+
     let responses = try_join_all(queries).await.map_err(|_| IntegrationError::Unavailable)?;
     Ok(responses.iter().any(|(_, response)| matches!(response, InboxQueryResponse::HasResync(true))))
 }

@@ -78,10 +78,12 @@ pub(crate) async fn request(node: &Integration, sink: &str, client_ids: Vec<Clie
     if !node.sinks.load().contains_key(sink) {
         return Err(IntegrationError::NotFound);
     }
+
     let kinds = Vec::from_iter(ResyncKind::ALL.into_iter().filter(|kind| eligible_sinks(node, *kind).contains(sink)));
     if kinds.is_empty() {
         return Err(IntegrationError::NoStatusRule);
     }
+
     let mut updates = Vec::new();
     for key in kinds.into_iter().map(|kind| kind.key(sink)) {
         updates.extend(requests_for(node, &key, client_ids.clone()));
@@ -90,9 +92,11 @@ pub(crate) async fn request(node: &Integration, sink: &str, client_ids: Vec<Clie
             updates.extend((0..node.replication.groups().topology().partitions).map(PartitionId).map(request));
         }
     }
+
     for update in updates {
         propose(node, update).await?.then_some(()).ok_or(IntegrationError::Unavailable)?;
     }
+
     Ok(())
 }
 
@@ -114,6 +118,7 @@ mod tests {
     fn letter(client_id: &str, topic: &str, property: &str) -> EncodedRecord {
         let mut message = event_message(topic, String::new());
         message.properties.user.push((property.to_owned(), "true".to_owned()));
+
         let record = Record {
             id: MessageId::new(1, 2, 3),
             client_id: ClientId::new(client_id).unwrap(),
@@ -121,6 +126,7 @@ mod tests {
             address: "".into(),
             message: Arc::new(message),
         };
+
         DeadLetter { failed_at_ms: 1, reason: String::new(), record: encode_record(&record) }.encode()
     }
 

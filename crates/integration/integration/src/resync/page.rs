@@ -25,6 +25,7 @@ impl Page {
         if Some(entry.position) <= self.found.feed_end {
             return;
         }
+
         let alert_id = |entry: &FeedEntry| alert_change_of(entry).map(|change| change.alert.id);
         let first = self.found.clients.partition_point(|(id, _)| *id < entry.client_id);
         for (_, last) in self.found.clients[first..].iter_mut().take_while(|(id, _)| *id == entry.client_id) {
@@ -105,6 +106,7 @@ mod tests {
             since_ms: 0,
             muted: false,
         };
+
         let transition = Transition::Alert(encode_alert_change(&AlertChange { alert, cleared }));
         Arc::new(FeedEntry { transition, ..FeedEntry::clone(&entry) })
     }
@@ -114,10 +116,12 @@ mod tests {
         let mut statuses = page_at_10();
         let mut alerts = Page { kind: ResyncKind::Alerts, ..page_at_10() };
         alerts.found.clients = [1, 2].map(|number| (ClientId::new("a").unwrap(), Some(alert(number, None)))).to_vec();
+
         for entry in [connect("a", 11), alert(2, Some(ClearReason::Resolved)), alert(3, None)] {
             statuses.observe(&entry);
             alerts.observe(&entry);
         }
+
         let entries = |page: Page| Vec::from_iter(page.found.clients.into_iter().map(|(_, last)| last));
         assert_eq!(entries(alerts), [Some(alert(1, None)), None]);
         assert_eq!(entries(statuses), [Some(connect("a", 11)), None]);

@@ -55,11 +55,13 @@ impl Resyncer {
     pub(crate) async fn next_page(&mut self, cursor: FeedPosition) -> Option<(Vec<Export>, ResyncUpdate)> {
         let node = self.leader.node.clone();
         let partition = self.partition;
+
         if self.page.is_none() {
             let mut waiting = self.waiting_keys();
             if waiting.is_empty() {
                 return None;
             }
+
             let is_unknown = |key: &str| !node.sinks.load().contains_key(&ResyncKind::parse_key(key).1);
             let unknown = waiting.iter().find(|sink| is_unknown(sink)).cloned();
             if let Some(sink) = unknown {
@@ -68,12 +70,14 @@ impl Resyncer {
                 return is_obsolete
                     .then_some((Vec::new(), ResyncUpdate { partition, sink, action: ResyncAction::Cancel }));
             }
+
             // The others wait until a rule selects their events.
             let eligible = ResyncKind::ALL.map(|kind| eligible_sinks(&node, kind));
             waiting.retain(|key| {
                 let (kind, sink) = ResyncKind::parse_key(key);
                 eligible[kind as usize].contains(&sink)
             });
+
             let (key, selection) = self.choose(waiting).await?;
             let (kind, sink) = ResyncKind::parse_key(&key);
             let queries = node.replication.queries();
@@ -83,16 +87,20 @@ impl Resyncer {
             };
             self.page = Some(Page { kind, sink, selection, found: found.ok()? });
         }
+
         let page = self.page.take_if(|page| page.is_due(cursor))?;
         let spool = self.spool_of(&page.sink).await?;
+
         // Without its rule, the page would count as exported although it has no records.
         eligible_sinks(&node, page.kind).contains(&page.sink).then_some(())?;
+
         let (exports, count) = self.plan(&page)?;
         let action = page.progress(count)?;
         if matches!(action, ResyncAction::Scanned { next: None, .. }) {
             let what = if page.kind == ResyncKind::Alerts { "the open alerts" } else { "the status of all clients" };
             tracing::info!(sink = &*page.sink, %partition, "exported {what} again");
         }
+
         let was_listed = matches!(page.selection, ClientSelection::Listed(_));
         let sent = SentPage {
             at: Instant::now(),
@@ -100,6 +108,7 @@ impl Resyncer {
             first_sequence: spool.tail.sequence,
             was_listed,
         };
+
         let key = page.kind.key(&page.sink);
         self.sent.insert(key.clone(), sent);
         Some((exports, ResyncUpdate { partition, sink: key, action }))
@@ -120,6 +129,7 @@ impl Resyncer {
                 ready.push(key);
             }
         }
+
         let key = ready.into_iter().min_by_key(|key| self.sent.get(key).map(|sent| sent.at))?;
         let was_listed = self.sent.get(&key).is_some_and(|sent| sent.was_listed);
         let selection = self.leader.inspect(|spools| {
@@ -129,6 +139,7 @@ impl Resyncer {
                 _ => ClientSelection::Listed(clients.iter().take(LAST_TRANSITIONS_MAX).cloned().collect()),
             })
         })?;
+
         Some((key, selection))
     }
 
@@ -137,6 +148,7 @@ impl Resyncer {
         let name = &ResyncKind::parse_key(key).1;
         let Some(spool) = self.spool_of(name).await else { return false };
         let node = &self.leader.node;
+
         // The last delivered record stays pending until the next page arrives.
         let is_reached =
             |sent: &SentPage| sent.spool_number != spool.number || spool.head.sequence + 1 >= sent.first_sequence;
@@ -164,9 +176,11 @@ impl Resyncer {
         let limit = node.broker.exporter.spool_limit(&page.sink, node.sinks.load().get(&page.sink)?);
         let partitions = u64::from(node.replication.groups().topology().partitions.max(1));
         let bytes_max = PAGE_BYTES_MAX.min(limit / SPOOL_SHARE_DIVISOR / partitions);
+
         let mut exports = Vec::new();
         let mut bytes = 0;
         let mut count = 0;
+
         // A spool's first export names its stream. The old time of an alert would repeat a name from before a restore.
         let unix_ms = wall_clock().unix_ms();
         // The progress is a client id, so the alerts of one client stay together.
@@ -180,15 +194,19 @@ impl Resyncer {
                 .filter_map(|record| feed_records::plan(node, &record))
                 .flat_map(|planned| planned.exports)
                 .collect();
+
             if bytes > bytes_max || planned.iter().any(|export| export.dropped.contains(&id)) {
                 break;
             }
+
             for export in planned.into_iter().filter(|export| export.spools.contains(&id)) {
                 bytes += export.record.spool_bytes();
                 exports.push(Export { record: export.record, unix_ms, spools: vec![id.clone()], dropped: Vec::new() });
             }
+
             count += items.len();
         }
+
         Some((exports, count))
     }
 }

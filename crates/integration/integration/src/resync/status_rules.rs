@@ -29,6 +29,7 @@ impl StatusRules {
         if to == from {
             return None;
         }
+
         let updates = changed.iter().flat_map(|sink| scans_of_group(leader, sink)).collect();
         Some(SpoolChange::RuleHistory { from, to }.with_resyncs(updates))
     }

@@ -67,13 +67,16 @@ async fn request_due(leader: &GroupLeader, sink: &Arc<str>, cursors: &mut BTreeM
     let cursor = cursors.entry(dead.number).or_default();
     cursor
         .observe(dead.tail.offset, leader.inspect(|spools| SinkSpools::of(spools.all(), sink).delivered_and_removed()));
+
     let from = cursor.handled.max(dead.head.offset);
     (from < cursor.due).then_some(())?;
     dead.tail.offset = cursor.due;
+
     let letters = leader.read(&dead, from, READ_BYTES_MAX).await.ok()?;
     for update in requests_for(&leader.node, sink, clients_of(&letters, false)) {
         request_or_scan(&leader.node, update).await?;
     }
+
     cursor.handled = from + letters.iter().map(|letter| letter.spool_bytes()).sum::<u64>();
     Some(())
 }
@@ -90,18 +93,23 @@ async fn forward_requests(leader: &GroupLeader, sink: &Arc<str>, partitions: &[P
         });
         let Some(resync) = stored else { continue };
         let update = |action| ResyncUpdate { partition, sink: sink.clone(), action };
+
         // The progress of a page from before the retry would remove these requests.
         let invalidate =
             InboxMaintenance::Spool(Box::new(SpoolChange::Pinned(PinnedChange::InvalidatePages(partition))));
         let group = InboxGroup::for_partition(partition);
         leader.node.replication.inboxes().propose_maintenance(group, invalidate).await.ok()?;
+
         if resync.scan.is_some() {
             request_or_scan(&leader.node, update(ResyncAction::RequestAll)).await?;
         }
+
         request_or_scan(&leader.node, update(ResyncAction::Request(Vec::from_iter(resync.clients)))).await?;
         forwarded.push(update(ResyncAction::Cancel));
     }
+
     (!forwarded.is_empty()).then_some(())?;
+
     // This fails if more dead letters were removed meanwhile, so that their requests stay.
     let unchanged = Advance { spool: id, number: dead.number, from: dead.head, to: dead.head, moved: Vec::new() };
     leader.try_change(SpoolChange::Advance(unchanged).with_resyncs(forwarded)).await?.then_some(())

@@ -58,6 +58,7 @@ impl BatchSize {
             // Even a small batch is slow, so the latency has risen.
             self.latency = elapsed;
         }
+
         let wanted = self.latency + TRANSFER_TIME;
         let fitting = (bytes as f64 * wanted.div_duration_f64(elapsed)) as usize;
         self.bytes = if elapsed > wanted {
@@ -93,8 +94,10 @@ mod tests {
         let mut size = BatchSize::new(Instant::now());
         let now = Instant::now();
         assert_eq!(size.bytes_with_stragglers(now), INITIAL_BYTES);
+
         size.after_overtaking(now);
         assert_eq!(size.bytes_with_stragglers(now), OVERTAKING_BYTES);
+
         size.after_straggler_response(Duration::from_secs(1), now);
         size.after_overtaking(now);
         assert_eq!(size.bytes_with_stragglers(now), INITIAL_BYTES);

@@ -171,6 +171,7 @@ impl Key {
             self.remove(self.cached.len() - 1);
             self.leave_on_disk(start);
         }
+
         self.cached.shrink_to(2 * self.cached.len());
     }
 

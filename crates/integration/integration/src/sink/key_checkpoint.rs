@@ -61,11 +61,13 @@ impl KeyCheckpoints {
         let old = log.spool_of(&self.id);
         let records = vec![Arc::new(checkpoint.encode())];
         log.change(SpoolChange::Append { spool: self.id.clone(), records, dropped: 0 }).await;
+
         if old.pending_records() > 0 {
             let Spool { number, head: from, tail: to, .. } = old;
             let advance = Advance { spool: self.id.clone(), number, from, to, moved: Vec::new() };
             log.change(SpoolChange::Advance(advance)).await;
         }
+
         self.end = checkpoint.end;
     }
 
@@ -90,9 +92,11 @@ impl KeyCheckpoints {
     ) -> Option<HashSet<u64>> {
         let own = log.spool_of(&self.id);
         (own.pending_records() > 0 && retries.pending_bytes() >= INTERVAL_BYTES).then_some(())?;
+
         let stored = log.read(&own, own.head.offset, 0).await.ok()?;
         let checkpoint = Checkpoint::decode(stored.first()?, self.fingerprint(retries))?;
         (retries.head.offset..=retries.tail.offset).contains(&checkpoint.end).then_some(())?;
+
         let mut offset = checkpoint.end;
         let mut keys: HashSet<u64> = checkpoint.keys.into_iter().collect();
         while offset < retries.tail.offset {
@@ -104,6 +108,7 @@ impl KeyCheckpoints {
                 offset += stored.spool_bytes();
             }
         }
+
         Some(keys)
     }
 }

@@ -33,6 +33,7 @@ impl Indexed {
     #[inline(always)]
     fn of(id: u64, key: &Key) -> Self {
         let Some(first) = key.first() else { return Indexed::default() };
+
         let class = key.class();
         let failure = key.failure();
         let rank = Rank { round: failure.map_or(0, |failure| failure.round), sequence: first.sequence, id };
@@ -73,13 +74,16 @@ impl Keys {
             Entry::Occupied(entry) => entry,
             Entry::Vacant(entry) => entry.insert_entry(Key::default()),
         };
+
         let key = entry.get_mut();
         let old = Indexed::of(id, key);
         let result = change(key);
         let new = Indexed::of(id, key);
+
         if key.first().is_none() && !key.awaits_scan() {
             entry.remove();
         }
+
         self.reindex(old, new);
         result
     }
@@ -88,15 +92,18 @@ impl Keys {
     fn reindex(&mut self, old: Indexed, new: Indexed) {
         self.cached.replace(old.cached, new.cached);
         self.current.replace(old.current, new.current);
+
         if old.failed != new.failed {
             if let Some(failed) = old.failed {
                 self.failed.remove(&failed);
             }
             self.failed.extend(new.failed);
         }
+
         if old.queued == new.queued {
             return;
         }
+
         if let Some((class, rank)) = old.queued
             && let Some(ranks) = self.queue.get_mut(&class)
         {
@@ -105,6 +112,7 @@ impl Keys {
                 self.queue.remove(&class);
             }
         }
+
         if let Some((class, rank)) = new.queued {
             self.queue.entry(class).or_default().insert(rank);
         }

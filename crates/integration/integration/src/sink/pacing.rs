@@ -65,8 +65,10 @@ impl Summary {
                 RecordOutcome::Congested(_) => summary.is_congested = true,
                 RecordOutcome::Rejected(_) | RecordOutcome::Expired => {}
             }
+
             summary.answered_bytes += record.size();
         }
+
         summary
     }
 }
@@ -136,9 +138,11 @@ impl Pacing {
             self.working_until = now + ACCEPTANCE_VALIDITY;
             self.rate_limit.after_delivery(summary.delivered);
         }
+
         if sent.outcome.error.is_some() {
             self.suspects_keys = summary.has_unavailable;
         }
+
         self.adapt_size(sent, summary, now);
         let key_pause = self.apply_retry_after(sent, summary, now);
         self.schedule_retry(sent, summary, now);
@@ -164,6 +168,7 @@ impl Pacing {
         let error = sent.outcome.error.as_ref()?;
         let requested = error.retry_after?;
         let is_retry = sent.kind.is_retry();
+
         // If the delay of such a retry is for all keys after all, their next batch gets it too.
         let is_for_keys = self.suspects_keys || (is_retry && self.has_delivered_since_retry);
         if !is_for_keys {
@@ -172,6 +177,7 @@ impl Pacing {
         } else if error.is_rate_limit && !is_retry {
             self.paused_until = self.paused_until.max(now + self.rate_limit.after_limit(summary.delivered, requested));
         }
+
         is_for_keys.then_some(now + requested)
     }
 
@@ -183,12 +189,15 @@ impl Pacing {
                 self.retries.postpone(None, now);
                 self.has_delivered_since_retry = false;
             }
+
             return;
         }
+
         let occupied = if sent.kind == SendKind::Retry { sent.elapsed } else { Duration::ZERO };
         let for_others = SLOW_RETRY_DELAY_MAX.min(occupied * SLOW_RETRY_FACTOR);
         let delays_others = mem::take(&mut self.has_delivered_since_retry);
         self.retried_keys += summary.failed;
+
         if summary.has_settled || summary.is_congested {
             self.retries.reset(now);
         } else if summary.failed > 0 && self.retried_keys < summary.failed_keys && now < self.working_until {
@@ -217,6 +226,7 @@ impl Pacing {
             SendKind::Straggler if now < self.attempts.due => return,
             _ => {}
         }
+
         if has_error { self.attempts.postpone(None, now) } else { self.attempts.reset(now) }
     }
 }

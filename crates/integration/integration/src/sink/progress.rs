@@ -100,12 +100,14 @@ impl Progress {
             self.settled_deferred += 1;
             return;
         }
+
         let end = self.runs.remove(&(start.sequence + 1)).unwrap_or(start.after(stored));
         match self.runs.range_mut(..=start.sequence).next_back() {
             Some((_, previous)) if previous.sequence > start.sequence => return,
             Some((_, previous)) if previous.sequence == start.sequence => *previous = end,
             _ => _ = self.runs.insert(start.sequence, end),
         }
+
         self.settled += 1;
     }
 
@@ -120,6 +122,7 @@ impl Progress {
             reason = format!("the record of {} bytes is too large to keep: {reason}", record.0.len());
             record.0.clear();
         }
+
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
         let letter = DeadLetter { failed_at_ms: unix_ms, reason, record }.encode();
         self.letter_bytes += letter.0.len();
@@ -178,6 +181,7 @@ impl Progress {
         let from = removal.to.sequence;
         let Some(&end) = self.runs.get(&from) else { return };
         removal.to = self.barrier().filter(|barrier| barrier.sequence < end.sequence).unwrap_or(end);
+
         for (_, record) in self.discarded.range(from..removal.to.sequence) {
             if !removal.add(record) {
                 removal.to = record.start;
@@ -190,6 +194,7 @@ impl Progress {
         while let Some((&sequence, _)) = self.discarded.range(self.head.sequence..head.sequence).next() {
             self.forget_discarded(sequence);
         }
+
         while let Some(run) = self.runs.first_entry().filter(|run| *run.key() < head.sequence) {
             let (first, end) = run.remove_entry();
             self.settled -= end.sequence.min(head.sequence) - first;
@@ -197,6 +202,7 @@ impl Progress {
                 self.runs.insert(head.sequence, end);
             }
         }
+
         self.delivered_earlier = self.delivered_earlier.split_off(&head.sequence);
         self.head = head;
     }
@@ -227,17 +233,21 @@ impl Progress {
         if self.discarded.get(&sequence).is_some_and(|record| !removal.add(record)) {
             return false;
         }
+
         self.forget_discarded(sequence);
         self.settled_deferred = self.settled_deferred.saturating_sub(1);
+
         if let Some(deferred) = self.deferred.get_mut(&key).filter(|one| one.records > 1) {
             deferred.records -= 1;
         } else if let Some(barrier) = self.deferred.remove(&key).and_then(|one| one.barrier) {
             self.barriers.remove(&barrier);
         }
+
         if self.deferred.is_empty() {
             // A record that was delivered before an older one of its key may have been loaded and counted again.
             self.settled_deferred = 0;
         }
+
         true
     }
 }

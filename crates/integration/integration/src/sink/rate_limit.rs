@@ -69,6 +69,7 @@ impl RateLimit {
         self.records = delivered.max(1);
         self.limits = self.limits + 1;
         self.streak = 0;
+
         let pause = if self.is_shared() && self.limits.is_multiple_of(SHORT_PAUSE_PERIOD) {
             FIRST_DELAY
         } else {
@@ -91,6 +92,7 @@ mod tests {
             limit.after_delivery(delivered);
             limit.after_limit(0, Duration::from_secs(60)).as_millis()
         };
+
         for _ in 0..2 * SHARED_AFTER_LIMITS {
             pause_after(1);
         }

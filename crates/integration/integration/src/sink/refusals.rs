@@ -64,15 +64,18 @@ impl RefusalPolicy {
         if let Some((_, refused_at)) = last.filter(|(refused_in, _)| *refused_in < accepted_in) {
             refusals.counted += (now - refused_at).min(ACCEPTANCE_VALIDITY);
         }
+
         let consecutive = self.consecutive.get(&key).copied().unwrap_or_default();
         let is_failing_key =
             consecutive >= CONSECUTIVE_MAX && !self.suspects_outage && now - accepted_at < ACCEPTANCE_VALIDITY;
         if !is_failing_key && refusals.counted < REFUSED_TIME_MAX {
             return false;
         }
+
         if self.consecutive.len() >= KEYS_MAX {
             self.consecutive.clear();
         }
+
         self.consecutive.insert(key, consecutive.saturating_add(1));
         true
     }
@@ -103,6 +106,7 @@ mod tests {
                 policy.finish_batch(false, now);
                 gives_up
             });
+
             assert_eq!(last_retry, expected);
         }
     }

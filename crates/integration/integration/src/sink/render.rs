@@ -35,15 +35,18 @@ impl Renderer {
 
     pub(crate) fn render(&self, sequence: u64, encoded: &EncodedRecord) -> Result<SinkRecord, String> {
         let mut record = decode_deliverable(encoded)?;
+
         // The mark bypasses the templates, which may copy or drop user properties.
         let mark = retain_only::take(&mut record);
         let selected = record.message.topic.as_str();
         let may_report_disconnect = selected == EventKind::Disconnected.topic() || !is_event_topic(selected);
         let request = self.settings.render_request(&record)?;
         let (topic, key, mut record) = self.settings.render(record)?;
+
         if let Some(mark) = mark.filter(|_| self.settings.is_republish()) {
             retain_only::mark(Arc::make_mut(&mut record.message), mark);
         }
+
         Ok(SinkRecord {
             stream: self.stream.clone(),
             sequence,

@@ -43,9 +43,11 @@ impl RetainedJournal {
             if page.is_empty() {
                 return Err(io::Error::other("the list of retained topics has changed"));
             }
+
             for stored in page {
                 offset += stored.spool_bytes();
                 let mut numbers = stored.0.as_chunks::<8>().0.iter().copied().map(u64::from_le_bytes);
+
                 // Another number belongs to a deleted sink of the same name.
                 if numbers.next() == Some(self.number) {
                     while let (Some(topic), Some(sequence)) = (numbers.next(), numbers.next()) {
@@ -54,6 +56,7 @@ impl RetainedJournal {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -63,15 +66,18 @@ impl RetainedJournal {
         if pairs.is_empty() {
             return;
         }
+
         let old = log.spool_of(&self.id);
         let is_rewrite = old.pending_bytes() > (2 * PAIR_BYTES * self.newest.len() + ENTRY_BYTES) as u64;
         if is_rewrite {
             pairs = self.newest.clone().into_iter().collect();
         }
+
         for chunk in pairs.chunks(ENTRY_BYTES / PAIR_BYTES) {
             let records = vec![Arc::new(encode(self.number, chunk))];
             log.change(SpoolChange::Append { spool: self.id.clone(), records, dropped: 0 }).await;
         }
+
         if is_rewrite {
             log.change(self.removal_of(&old)).await;
         }

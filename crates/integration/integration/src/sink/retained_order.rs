@@ -47,6 +47,7 @@ impl RetainedOrder {
             self.newest.clear();
             return;
         }
+
         let unstored = self.unstored.entry(topic).or_default();
         *unstored = record.sequence.max(*unstored);
         self.overtake(topic, record.sequence);

@@ -118,20 +118,24 @@ impl RetrySpool {
             if page.is_empty() {
                 break;
             }
+
             for stored in page {
                 let Deferred { sequence, record } = decode(&stored)?;
                 if sequence < self.last_sequence {
                     self.index.clear();
                     self.compaction = Some(Compaction::until(self.scanned));
                 }
+
                 let record = renderer.render(sequence, &record).ok();
                 machine.handle(Event::Inherited { sequence, record: record.as_ref() }, Instant::now());
                 self.add_to_index(sequence, &stored);
             }
         }
+
         if self.is_scanned() {
             machine.handle(Event::ScanFinished, Instant::now());
         }
+
         Ok(())
     }
 
@@ -159,6 +163,7 @@ impl RetrySpool {
             if page.is_empty() {
                 return Ok(None);
             }
+
             for stored in page {
                 let Deferred { sequence, record } = decode(&stored)?;
                 offset += stored.spool_bytes();
@@ -167,6 +172,7 @@ impl RetrySpool {
                 }
             }
         }
+
         let last = records.last().filter(|_| offset < self.spool.tail.offset);
         let end = last.map_or(head, |(start, record)| start.after(record));
         Ok(Some(Page { from, records, end }))
@@ -184,6 +190,7 @@ impl RetrySpool {
         self.seen_settled += settled;
         self.settled += settled;
         self.is_trim_due |= settled > 0;
+
         if !self.is_trim_due && !self.is_compacting() {
             if !self.is_compaction_due(machine) {
                 return Ok(None);
@@ -192,12 +199,14 @@ impl RetrySpool {
             self.settled = 0;
             self.compaction = Some(Compaction::until(self.spool.tail));
         }
+
         let bytes_max = if self.is_compacting() { COMPACTION_STEP_BYTES } else { PAGE_BYTES };
         let page = log.read(&self.spool, self.spool.head.offset, bytes_max).await?;
         let decoded = page.iter().map(decode).collect::<io::Result<Vec<_>>>()?;
         if let Some(first) = decoded.first().filter(|_| !self.is_compacting()) {
             self.removed_before = first.sequence;
         }
+
         let mut removal = Removal::up_to(self.spool.head);
         for (stored, Deferred { sequence, record }) in page.into_iter().zip(decoded) {
             let key = renderer.key_of(sequence, &record);
@@ -218,11 +227,13 @@ impl RetrySpool {
                 self.is_trim_due = false;
                 break;
             }
+
             removal.to = end;
             if self.compaction.as_ref().is_some_and(|compaction| compaction.end == end) {
                 break;
             }
         }
+
         self.seen_settled = machine.progress.settled_deferred;
         Ok((removal.to != self.spool.head).then_some(removal))
     }
@@ -240,11 +251,13 @@ impl RetrySpool {
         for record in added {
             self.add_to_index(record.sequence, &record.encoded);
         }
+
         self.index.retain(|_, offset| *offset >= head.offset);
         if let Some(compaction) = self.compaction.take_if(|compaction| compaction.end == head) {
             let pause = TICK.max(compaction.began.elapsed() * COMPACTION_PAUSE_FACTOR);
             self.compact_at = Instant::now() + pause;
         }
+
         self.spool = after;
         self.spool.head == head && self.is_scanned()
     }

@@ -79,6 +79,7 @@ impl Sender {
             });
             return None;
         }
+
         let outcome = self.connectors.main.send(&batch).await;
         let mut sent = Sent::new(if is_retry { SendKind::Retry } else { SendKind::Batch }, batch, outcome, began);
         while let Some(receiver) = &mut self.connectors.stragglers
@@ -91,6 +92,7 @@ impl Sender {
                 Finished { sent: Sent::new(SendKind::Straggler, records, outcome, began), retries: None }
             });
         }
+
         Some(sent)
     }
 

@@ -72,14 +72,17 @@ impl Triage {
         if is_probe && self.deliveries == DELIVERIES_PER_OLDEST_PROBE {
             return [Vec::new(), keys.collect()];
         }
+
         let (working, mut untried): (Vec<_>, Vec<_>) =
             keys.partition(|(key, _)| !is_probe && self.accepted.get(key) == Some(&self.number));
         if self.round != 0 || is_probe {
             untried.reverse();
         }
+
         if self.round % 2 == 1 {
             untried.sort_by_cached_key(|(key, _)| !self.accepted.contains_key(key));
         }
+
         [working, untried]
     }
 }
@@ -99,6 +102,7 @@ mod tests {
             triage.delivered(12);
         }
         assert_eq!(probe(&triage), 0);
+
         triage.failed(true, now);
         assert_eq!(probe(&triage), 1);
     }

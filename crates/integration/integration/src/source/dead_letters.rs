@@ -49,12 +49,15 @@ fn next_batch(letters: impl Iterator<Item = EncodedRecord>, free_bytes: u64) -> 
             skipped += 1;
             continue;
         }
+
         bytes += letter.spool_bytes();
         batch.push(Arc::new(letter));
+
         if bytes >= BATCH_BYTES as u64 {
             break;
         }
     }
+
     (batch, skipped)
 }
 
@@ -92,17 +95,21 @@ impl Source for RetryQueue {
         let spool = self.leader.spool(&id);
         let start = self.unacknowledged.as_ref().map_or(spool.head, |advance| advance.to);
         let mut letters = Vec::new();
+
         if start.offset < spool.tail.offset {
             let read = self.leader.read(&spool, start.offset, BATCH_BYTES).await;
             letters = read.map_err(|error| ConnectorError::new(format!("cannot read the dead letters: {error}")))?;
         }
+
         if letters.is_empty() || !self.has_current_settings().await {
             sleep(CHECK_INTERVAL).await;
             return Ok(Vec::new());
         }
+
         let to = letters.iter().fold(start, |position, letter| position.after(letter));
         self.unacknowledged =
             Some(Advance { spool: id, number: spool.number, from: spool.head, to, moved: Vec::new() });
+
         let mut records = Vec::new();
         let ages = Clock::of(&self.leader.node.replication).ages();
         for letter in letters {
@@ -112,10 +119,12 @@ impl Source for RetryQueue {
                 Err(letter) => self.kept.push(letter),
             }
         }
+
         // The caller does not acknowledge an empty batch.
         if records.is_empty() && start == spool.head {
             self.acknowledge().await?;
         }
+
         Ok(records)
     }
 

@@ -53,6 +53,7 @@ impl SourceFlow {
     /// The `filters` cover the topics to which the source can publish.
     pub(super) fn new(host: Arc<dyn SourceHost>, limits: &SourceLimits, filters: Vec<String>) -> Self {
         let mut window = Window::new(limits.queue_messages, limits.queue_bytes);
+
         // A previous leader may have filled the queues.
         window.left = Capacity::ONE_MESSAGE;
         SourceFlow {
@@ -81,15 +82,18 @@ impl SourceFlow {
         if self.window.is_open() {
             return;
         }
+
         if self.congested(self.window.topics_to_check()).await.is_empty() {
             self.window.open([]);
             waits.record_full_window();
             return;
         }
+
         self.window.open(self.window.topics_to_check().into_iter().take(WATCHED_MAX));
         let started = Instant::now();
         self.record_active(next, started);
         self.budget.advance(started);
+
         let first_topics = |count: usize| queued_topics(next.iter().take(count).map(Arc::as_ref));
         let mut polled_at = started;
         let mut congested = self.congested(first_topics(1)).await;
@@ -98,19 +102,24 @@ impl SourceFlow {
                 self.window.left = self.window.min_share();
                 return;
             }
+
             sleep((started.elapsed() / POLL_DELAY_DIVISOR).clamp(FIRST_POLL_DELAY, POLL_DELAY_MAX)).await;
             waits.record(polled_at, waiting_for(&subscriber));
+
             let waited = std::mem::replace(&mut polled_at, Instant::now()).elapsed();
             congested = self.record_wait(first_topics(1), &congested, waited).await;
+
             if let Some(problem) = waits.problem() {
                 self.host.store_health(Health::Failing(problem)).await;
             }
         }
+
         // The window ends before the next message that must wait.
         let mut count = self.window.left.messages.min(next.len());
         while count > 1 && self.awaited(&self.congested(first_topics(count)).await).await.is_some() {
             count /= 2;
         }
+
         self.window.left.messages = count;
     }
 
@@ -144,10 +153,12 @@ impl SourceFlow {
     async fn record_wait(&mut self, topics: Vec<String>, before: &Queues, waited: Duration) -> Queues {
         let watched = before.keys().filter(|id| self.budget.covers(id)).take(WATCHED_MAX).cloned().collect();
         let backlogs = self.host.backlogs(topics, watched).await;
+
         // An earlier search may have found the new subscriber itself, while it was idle.
         if before.keys().any(|id| !self.budget.knows(id)) {
             self.searches.clear();
         }
+
         let delays_others = self.delays_others(Scope::Possible, before, POLL_DELAY_MAX).await;
         let after: Queues = backlogs.iter().map(queue_of).collect();
         let consumed = before.iter().map(|(id, old)| (id, after.get(id).map_or(0, |new| old.saturating_sub(*new))));
@@ -163,6 +174,7 @@ impl SourceFlow {
             Some((false, at)) if at.elapsed() < POLL_DELAY_MAX => return false,
             _ => {}
         }
+
         let filters = match scope {
             Scope::Possible => self.filters.clone(),
             Scope::Active => self.active_topics.keys().cloned().collect(),

@@ -77,12 +77,14 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     if is_changed {
         leader.report(&id, Health::Connecting).await;
     }
+
     let Some(client_id) = client_id_of(&name).filter(|_| settings.enabled) else { return std::future::pending().await };
     let host = |id: SpoolId| -> Arc<dyn SourceHost> {
         let identity =
             SourceIdentity::new(client_id.clone(), Account::new("", Role::Client), settings.endpoint().into());
         Arc::new(LeaderHost { leader: leader.clone(), id, name: name.clone(), identity })
     };
+
     let own_host = host(id.clone());
     let retry_host = host(SpoolId::SourceDeadLetters(name.clone()));
     let context = leader.context(&name, 0);
@@ -90,6 +92,7 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     let connect = || crate::bridge::source(&leader, &settings.target, context.clone());
     let consume =
         super::consume(own_host, connect, Clock::of(&leader.node.replication), name.clone(), settings.clone(), limits);
+
     let retry = async {
         // A source without dead letters to retry stores no health for retries.
         while leader.spool(&id).pending_records() == 0 {
@@ -128,10 +131,12 @@ impl SourceHost for LeaderHost {
         if message.retain && version.is_none() && self.is_retry() {
             return Dispatched::Complete(PublishOutcome::RetainedLimit);
         }
+
         let publisher = &self.leader.node.broker.publisher;
         if timeout(QUOTA_TIMEOUT, publisher.wait_for_source_quota()).await.is_err() {
             return Dispatched::Complete(PublishOutcome::OverQuota { retry_after_ms: 1 });
         }
+
         let mut progress = publisher.publish_from_source(&self.identity, message, version);
         loop {
             progress = match progress {
@@ -181,8 +186,10 @@ impl SourceHost for LeaderHost {
         // A dead letter was counted as dropped when it first failed.
         let dropped = if self.is_retry() { 0 } else { dropped };
         metrics::count_consumed(&self.name, published, dropped);
+
         let spool = SpoolId::Source(self.name.clone());
         let health = self.leader.spool(&spool).health;
+
         // Not repeated, because that could count twice.
         if self.leader.try_change(SpoolChange::Report { spool, health, published, dropped }).await.is_none() {
             // A deposed leader must not acknowledge the batch, so that its successor counts it.

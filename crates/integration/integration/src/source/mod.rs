@@ -75,8 +75,10 @@ pub async fn consume(
         connect_backoff: clock.backoff(),
         publish_backoff: clock.backoff(),
     };
+
     loop {
         host.confirm().await;
+
         let result = consumer.use_connection(connect()).await;
         consumer.status.store_counts().await;
         if let Err(ConnectorError { message, retry_after, .. }) = result {
@@ -126,6 +128,7 @@ impl Consumer {
             self.status.record_report(source.take_report());
             let records = received.inspect_err(|_| self.fetch_size.record_failure(started.elapsed()))?;
             self.has_started = true;
+
             if records.is_empty() {
                 self.status.publish_problem = None;
                 self.status.acknowledge_problem = None;
@@ -134,23 +137,29 @@ impl Consumer {
                 self.connect_backoff.reset();
                 continue;
             }
+
             let (messages, records): (Vec<_>, Vec<_>) =
                 records.into_iter().filter_map(|record| self.convert(record)).unzip();
             self.assign_versions().await;
             self.publish_all(&messages, &records).await;
+
             // Counted first, so that a failover leaves no acknowledged record or dead letter uncounted.
             self.status.store_counts().await;
+
             if !self.dead_letters.is_empty() {
                 let letters = self.dead_letters.drain(..).map(SourceDeadLetter::encode).collect();
                 let stored = self.host.store_dead_letters(letters);
                 report_if_stalled(&*self.host, CLUSTER_UNAVAILABLE, stored).await;
             }
+
             let acknowledged = call(&*self.host, source.acknowledge()).await;
             self.status.acknowledge_problem = acknowledged.as_ref().err().map(|error| error.message.clone());
             acknowledged?;
             self.status.store().await;
             self.connect_backoff.reset();
+
             let bytes = messages.iter().map(|message| counted_bytes(message) as usize).sum();
+
             // An MQTT broker pushes its messages, so a new connection would change nothing.
             if self.fetch_size.record_received(bytes) && !matches!(self.settings.target, SourceTarget::Mqtt(_)) {
                 return Ok(());
@@ -194,11 +203,13 @@ impl Consumer {
     async fn publish_all(&mut self, mut messages: &[Arc<Message>], mut records: &[SourceRecord]) {
         let host = self.host.clone();
         self.flow.record_batch(messages);
+
         let mut is_retry = false;
         while !messages.is_empty() {
             self.flow.wait_until_open(messages, &mut self.waits).await;
             let started = Instant::now();
             host.stop_if_deposed().await;
+
             // A failure may be known only after later messages have succeeded, and each retry would repeat those.
             let next = if is_retry { &messages[..1] } else { messages };
             let outcomes = report_if_stalled(&*host, CLUSTER_UNAVAILABLE, self.publish_window(next, records)).await;
@@ -206,9 +217,11 @@ impl Consumer {
             messages = &messages[settled..];
             records = &records[settled..];
             is_retry = failure.is_some();
+
             if settled > 0 {
                 self.publish_backoff.reset();
             }
+
             let (problem, delay) = match failure {
                 None => (None, None),
                 Some((PublishOutcome::OverQuota { retry_after_ms }, problem)) => {
@@ -218,8 +231,10 @@ impl Consumer {
                 }
                 Some((_, problem)) => (Some(problem), Some(self.publish_backoff.next(None))),
             };
+
             self.status.publish_problem = problem.map(str::to_owned).or_else(|| self.waits.problem());
             self.status.store().await;
+
             if let Some(delay) = delay {
                 sleep(delay).await;
             }
@@ -232,13 +247,16 @@ impl Consumer {
         let mut in_flight = Vec::new();
         for (message, record) in messages.iter().zip(records) {
             let mut dispatched = self.host.publish(message, record.retained_version).await;
+
             // The retained store may never accept it, but the current subscribers can still get the message.
             if matches!(dispatched, Dispatched::Complete(PublishOutcome::RetainedLimit)) {
                 self.status.record_unretained(&message.topic);
                 dispatched =
                     self.host.publish(&Arc::new(Message { retain: false, ..Message::clone(message) }), None).await;
             }
+
             self.flow.window.add(message);
+
             let (must_retry, outcome) = match dispatched {
                 Dispatched::Complete(outcome) => {
                     (matches!(verdict(outcome), Verdict::Retry(_)), Either::Left(ready(outcome)))
@@ -246,10 +264,12 @@ impl Consumer {
                 Dispatched::Pending(outcome) => (false, Either::Right(outcome)),
             };
             in_flight.push(outcome);
+
             if must_retry || !self.flow.window.is_open() || started.elapsed() >= REPORT_INTERVAL {
                 break;
             }
         }
+
         join_all(in_flight).await
     }
 
@@ -266,6 +286,7 @@ impl Consumer {
                 Verdict::Retry(problem) => return (position, Some((*outcome, problem))),
             }
         }
+
         (outcomes.len(), None)
     }
 }

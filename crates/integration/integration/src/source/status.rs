@@ -65,12 +65,14 @@ impl Status {
             self.logged_drops = 0;
             self.logged_since = Instant::now();
         }
+
         if self.logged_drops < LOGGED_DROPS_MAX {
             self.logged_drops += 1;
             let source = &*self.name;
             let (partition, offset) = position.unzip();
             tracing::warn!(source, topic, partition, offset, problem, "dropped a record that cannot be published");
         }
+
         self.dropped += 1;
     }
 
@@ -79,10 +81,12 @@ impl Status {
             self.unretained_at = Some(Instant::now());
             return;
         }
+
         if self.unretained_retries < LOGGED_DROPS_MAX {
             let reason = "its topic may have changed since, or a limit on retained messages is reached";
             tracing::warn!(source = &*self.name, topic, reason, "publishing a dead letter without retaining it");
         }
+
         self.unretained_retries += 1;
     }
 
@@ -94,6 +98,7 @@ impl Status {
         let problem = self.publish_problem.as_deref().or(self.acknowledge_problem.as_deref());
         let problem = problem.or(self.receive_problem.as_deref()).or(unretained).map(str::to_owned);
         self.host.store_health(problem.map_or(Health::Connected, Health::Failing)).await;
+
         if self.stored_at.elapsed() >= REPORT_INTERVAL {
             self.store_counts().await;
         }
@@ -104,6 +109,7 @@ impl Status {
         if count > 0 {
             tracing::warn!(source = &*self.name, count, "published further dead letters without retaining them");
         }
+
         let published = std::mem::take(&mut self.published);
         let dropped = std::mem::take(&mut self.dropped);
         if published + dropped > 0 {
@@ -120,6 +126,7 @@ pub(super) async fn report_if_stalled<T>(host: &dyn SourceHost, problem: &str, w
         host.store_health(Health::Failing(problem.to_owned())).await;
         pending::<T>().await
     };
+
     tokio::select! {
         biased;
         output = work => output,

@@ -53,11 +53,13 @@ impl WaitBudget {
         let refill = (now - self.refilled_at).as_secs_f64() * REFILL_RATE;
         self.left = (self.left + refill).min(BUDGET_MAX_S);
         self.exhausted.retain(|id| self.balances.get(id).is_some_and(|balance| *balance < 0.0));
+
         for (id, balance) in &mut self.balances {
             if *balance < 0.0 && !self.exhausted.contains(id) {
                 *balance = (*balance + refill).min(0.0);
             }
         }
+
         self.refilled_at = now;
         if now - self.decayed_at >= DECAY_PERIOD {
             let step = (now - self.decayed_at).as_secs_f64() * DECAY_RATE;
@@ -80,15 +82,19 @@ impl WaitBudget {
                 gain if gain < 0.0 && before <= 0.0 => -waited,
                 gain => gain,
             };
+
             let after = (before + gain).clamp(-BUDGET_MAX_S, BALANCE_MAX_S);
             if self.covers(subscriber) {
                 new_debts.insert(subscriber, before.min(0.0) - after.min(0.0));
             }
+
             self.balances.insert(subscriber.clone(), after);
         }
+
         // The subscribers have shared the wait, so it is charged once.
         let charge = new_debts.values().copied().reduce(f64::max).unwrap_or_default();
         self.left = (self.left - charge).clamp(0.0, BUDGET_MAX_S);
+
         for subscriber in new_debts.into_keys() {
             // With a smaller debt it would take each refill, and leave nothing for a healthy subscriber.
             if !self.covers(subscriber) {
@@ -115,6 +121,7 @@ mod tests {
             budget.record_wait(POLL, &[(&id, per_poll)], true);
             waited_ms += POLL.as_millis() as u64;
         }
+
         waited_ms
     }
 
@@ -144,6 +151,7 @@ mod tests {
             wait(&mut budget, 0, per_poll)
         });
         assert!(matches!(waits, [.., 250..400, MINUTE_MS]), "{waits:?}");
+
         budget.advance(budget.refilled_at + Duration::from_millis(MINUTE_MS));
         assert!(budget.balances.is_empty());
     }

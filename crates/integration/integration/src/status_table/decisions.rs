@@ -69,6 +69,7 @@ mod tests {
         let different = RowState::Different { key: "a".into() };
         let cases = [(true, &equal), (true, &different), (false, &different), (true, &RowState::Missing)];
         let wrong = |given: Circumstances| cases.map(|(is_online, row)| given.is_wrong(&last(1, is_online), row));
+
         let none = Circumstances::default;
         assert_eq!(wrong(none()), [false, true, true, true]);
         assert_eq!(wrong(Circumstances { in_flight: [last(1, true).client_id].into(), ..none() }), [false; 4]);

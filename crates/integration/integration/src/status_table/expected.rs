@@ -28,6 +28,7 @@ impl Comparison<'_> {
     pub(super) fn page_of(&self, partition: PartitionId, found: &LastTransitions) -> Page {
         let mut page = Page::default();
         let mut sampled = BTreeSet::new();
+
         // A rule for other topics may have written newer values to the other columns.
         let has_one_source =
             self.leader.node.rules.load().iter().all(|one| !self.is_own(one) || selects_only_status(one));
@@ -38,9 +39,11 @@ impl Comparison<'_> {
                 let others = [variant_of(&event), resync].into_iter().filter_map(|one| self.output_of(&one?, ""));
                 page.rows.variants.extend(others.map(|other| [output.clone(), other]));
             }
+
             page.clients.push(last.clone());
             page.rows.records.push(output);
         }
+
         page
     }
 
@@ -75,6 +78,7 @@ impl Comparison<'_> {
             RuleOutput::Unchanged => Some(event.clone()),
             output => Some(with_payload(event, output.payloads().pop()?)),
         })?;
+
         self.sink.render(output).ok().map(|(_, _, record)| record)
     }
 }

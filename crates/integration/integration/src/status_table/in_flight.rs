@@ -30,20 +30,24 @@ pub(super) async fn clients(
         clients.extend(read.entries.iter().map(|entry| entry.client_id.clone()));
         cursor = read.last;
     }
+
     for id in [SpoolId::Sink(sink.clone()), SpoolId::Retries(sink.clone())] {
         let spool = leader.spool(&id);
         (spool.pending_bytes() <= PENDING_BYTES_MAX as u64).then_some(())?;
+
         let mut offset = spool.head.offset;
         while offset < spool.tail.offset {
             let records = leader.read(&spool, offset, PENDING_BYTES_MAX).await.ok()?;
             if records.is_empty() {
                 offset = Some(leader.spool(&id).head.offset).filter(|head| *head > offset)?;
             }
+
             for stored in records {
                 offset += stored.spool_bytes();
                 clients.extend(decode_record(&id.original_record(stored)).map(|record| record.client_id));
             }
         }
     }
+
     Some(clients)
 }

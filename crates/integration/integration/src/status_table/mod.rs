@@ -51,6 +51,7 @@ impl Comparison<'_> {
         if self.settings.online_column.is_none() {
             return;
         }
+
         if self.leader.group == InboxGroup(0) {
             tokio::join!(self.compare_records(), self.sweep_orphans(), self.watch_writers());
         } else {
@@ -82,6 +83,7 @@ impl Comparison<'_> {
                 }
                 before = now;
             }
+
             sleep(HEARTBEAT_INTERVAL).await;
         }
     }
@@ -89,12 +91,14 @@ impl Comparison<'_> {
     async fn compare_records(&self) {
         let mut own = self.partitions();
         own.retain(|partition| InboxGroup::for_partition(*partition) == self.leader.group);
+
         let row_delay = ROW_DELAY * self.leader.node.replication.groups().inbox_groups().count() as u32;
         let mut table = self.table();
         let mut errors = 0;
         let mut failure = None::<String>;
         loop {
             sleep(if failure.is_some() { PASS_DELAY + REJECTION_DELAY } else { PASS_DELAY }).await;
+
             // It stays reported throughout a long pass.
             let last_failure = failure.take();
             for &partition in &own {
@@ -103,6 +107,7 @@ impl Comparison<'_> {
                     let found = self.read_page(partition, selection).await;
                     let result = self.compare_page(&mut table, partition, &found).await;
                     let Some(repairs) = self.pause_after_error(result, &mut errors).await else { continue };
+
                     failure = repairs.failure.or(failure);
                     self.report(Repairs { rows: repairs.rows, failure: failure.clone().or(last_failure.clone()) });
                     next = next_page(&found);
@@ -128,15 +133,19 @@ impl Comparison<'_> {
         let wrong = |given: &Circumstances| -> Vec<usize> {
             (0..states.len()).filter(|index| given.is_wrong(&page.clients[*index], &states[*index])).collect()
         };
+
         let mut given = Circumstances { first_event_ms: self.first_event_ms(), ..Circumstances::default() };
         if wrong(&given).is_empty() || !self.is_settled() {
             return Ok(Repairs::default());
         }
+
         match in_flight::clients(self.leader, self.name, partition, found.feed_end).await {
             Some(clients) => given.in_flight = clients,
             None => return Ok(Repairs::default()),
         }
+
         given.has_second_writer = table.other_writer(false).await?.is_some();
+
         let mut suspects = Vec::new();
         let mut invalid = None;
         for index in wrong(&given) {
@@ -145,9 +154,11 @@ impl Comparison<'_> {
                 _ => suspects.push(index),
             }
         }
+
         if suspects.is_empty() {
             return Ok(Repairs { rows: 0, failure: invalid });
         }
+
         let ids = suspects.iter().map(|index| page.clients[*index].client_id.clone()).collect();
         let current = async {
             let now = timeout(CONFIRM_TIMEOUT, self.records_of(ids)).await.ok().flatten().unwrap_or_default();
@@ -186,6 +197,7 @@ impl Comparison<'_> {
         for client_id in client_ids {
             by_partition.entry(replication.groups().partition_of(&client_id)).or_default().push(client_id);
         }
+
         for (partition, mut ids) in by_partition {
             while !ids.is_empty() {
                 let selection = ClientSelection::Listed(ids.clone());
@@ -194,6 +206,7 @@ impl Comparison<'_> {
                 records.extend(found.into_iter().filter_map(|(id, last)| Some((id.as_str().to_owned(), last?))));
             }
         }
+
         Some(records)
     }
 
@@ -201,6 +214,7 @@ impl Comparison<'_> {
         if rows > 0 {
             self.findings.note(Finding::Repaired, rows, REPAIRED.to_owned());
         }
+
         if let Some(cause) = failure {
             self.findings.note(
                 Finding::NotRepaired,
@@ -214,12 +228,14 @@ impl Comparison<'_> {
     async fn pause_after_error<T>(&self, result: Result<T, ConnectorError>, errors: &mut u32) -> Option<T> {
         let is_connected = self.leader.spool(&SpoolId::Sink(self.name.clone())).health == Health::Connected;
         *errors = if result.is_err() && is_connected { errors.saturating_add(1) } else { 0 };
+
         if let Err(error) = &result {
             if *errors >= ERRORS_MAX {
                 self.findings.note(Finding::NotRepaired, 0, format!("the status table cannot be compared: {error}"));
             }
             sleep(PASS_DELAY).await;
         }
+
         result.ok()
     }
 }

@@ -47,12 +47,15 @@ impl Comparison<'_> {
             for index in self.without_client(&page.rows).await {
                 candidates.insert(page.rows[index].key.clone(), page.rows[index].clone());
             }
+
             after = page.next;
             if after.is_none() || candidates.len() >= CANDIDATES_MAX {
                 break;
             }
+
             sleep(ROW_DELAY * page.scanned as u32).await;
         }
+
         self.remove_claimed(table, &mut candidates).await?;
         for orphans in Vec::from_iter(candidates.into_values()).chunks(REPAIRED_ROWS_MAX) {
             // No record has claimed its row while the rule was disabled.
@@ -60,11 +63,13 @@ impl Comparison<'_> {
             if !has_same_rules || table.other_writer(false).await?.is_some() {
                 break;
             }
+
             let rows: Vec<_> = orphans.iter().map(|row| (row.clone(), self.row_of_unknown(&row.key))).collect();
             let current = async { timeout(CONFIRM_TIMEOUT, self.without_client(orphans)).await.unwrap_or_default() };
             self.report(table.set_offline(&rows, current).await?);
             sleep(ROW_DELAY * rows.len() as u32).await;
         }
+
         Ok(after)
     }
 
@@ -87,6 +92,7 @@ impl Comparison<'_> {
             let mut next = Some(ClientSelection::After(None));
             while let Some(selection) = next.filter(|_| !candidates.is_empty()) {
                 let found = self.read_page(partition, selection).await;
+
                 // A value that another column cannot hold must not hide the key.
                 let rows = ExpectedRows { variants: Vec::new(), ..self.page_of(partition, &found).rows };
                 for state in table.compare(&rows).await? {
@@ -94,10 +100,12 @@ impl Comparison<'_> {
                         candidates.remove(&key);
                     }
                 }
+
                 next = next_page(&found);
                 sleep(ROW_DELAY * found.clients.len() as u32).await;
             }
         }
+
         Ok(())
     }
 }

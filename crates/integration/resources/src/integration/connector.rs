@@ -105,6 +105,7 @@ impl SinkRecord {
             ("rollcall-stream", (&*self.stream).into()),
             ("rollcall-sequence", self.sequence.to_string().into()),
         ];
+
         own.into_iter().map(|(name, value)| (name.into(), value)).chain(self.user_properties()).collect()
     }
 
@@ -118,6 +119,7 @@ impl SinkRecord {
             let is_reserved = name != VIA_PROPERTY && RESERVED_PREFIXES.iter().any(has_prefix);
             (if is_reserved { format!("user-{name}").into() } else { name.as_str().into() }, value.as_str().into())
         });
+
         user.chain([(VIA_PROPERTY.into(), (&*self.via).into())])
     }
 }

@@ -30,6 +30,7 @@ impl Secret {
         if self.file_name().is_none_or(is_plain) {
             return Ok(());
         }
+
         let problem = "after file: must follow the name of a file in integration.secrets_dir, without a directory";
         Err(InvalidResource::new(field, problem))
     }
@@ -66,9 +67,11 @@ impl TlsSettings {
                 return Err(InvalidResource::new(field, "expected PEM text, or file: and the name of a file"));
             }
         }
+
         if self.certificate.is_some() != self.key.is_some() {
             return Err(InvalidResource::new("tls", "a client certificate needs both certificate and key"));
         }
+
         Ok(())
     }
 }

@@ -113,6 +113,7 @@ impl ResourceKind for SinkKind {
             Ok(SinkTarget::Postgres(_) | SinkTarget::Republish(_)) => true,
             _ => false,
         };
+
         let has_newer_fields = sink.via_users.is_some() || sink.initial_load;
         if has_newer_target || has_newer_fields { formats::CONNECTOR_SETTINGS } else { formats::RESOURCES }
     }

@@ -88,6 +88,7 @@ fn schema_by_type<T: DeserializeOwned>(mut common: Value, schema_of: impl Fn(T) 
         properties.insert("type".to_owned(), json!({"type": "string", "enum": [name]}));
         Some(json!({"title": name, "type": "object", "required": ["type"], "properties": properties}))
     };
+
     let names = common["properties"]["type"]["enum"].as_array().into_iter().flatten();
     let alternatives: Vec<Value> = names.filter_map(alternative).collect();
     common["oneOf"] = Value::Array(alternatives);

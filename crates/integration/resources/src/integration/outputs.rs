@@ -35,12 +35,14 @@ impl NamedOutputs {
             let parsed = &statement.parsed;
             all.is_complete &= parsed.names_all_outputs();
             all.names.extend(parsed.outputs().map(|(path, _)| first_key(path).to_owned()));
+
             if !statement.selects_only_events() {
                 let mut reading = parsed.outputs().filter(|(_, node)| parsed.reads_payload(node)).peekable();
                 all.always_reads_payload &= reading.peek().is_some();
                 all.from_payload.extend(reading.map(|(path, _)| first_key(path).to_owned()));
             }
         }
+
         if all.names.is_empty() { NamedOutputs::default() } else { all }
     }
 }
@@ -55,12 +57,15 @@ impl RuleStatement {
             (value.is_number() || !(only_numbers || value.is_string())) && self.parsed.embeds_payload_as(name)
         };
         fields.iter().any(|(name, value)| is_payload(name, value)).then_some(())?;
+
         let text = str::from_utf8(payload).ok()?.trim_start_matches('\u{feff}').trim_end_matches('\0').trim_ascii();
         serde_json::from_str::<IgnoredAny>(text).ok()?;
+
         let member = |(name, value): (&String, &Json)| {
             let key = Json::from(name.as_str());
             if is_payload(name, value) { format!("{key}:{text}") } else { format!("{key}:{value}") }
         };
+
         Some(format!("{{{}}}", Vec::from_iter(fields.iter().map(member)).join(",")).into_bytes())
     }
 }

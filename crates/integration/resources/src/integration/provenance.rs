@@ -82,6 +82,7 @@ impl<'a> Provenance<'a> {
         let message = Arc::make_mut(&mut stored.message);
         let marks = message.properties.user.len().saturating_sub(self.user_properties);
         message.properties.user.drain(..marks);
+
         match self.input {
             RuleInput::NotKept => return None,
             RuleInput::Record => {}
@@ -94,6 +95,7 @@ impl<'a> Provenance<'a> {
                 stored.id = stored.id.of_record(index.map_or(0, |index| *index as u64));
             }
         }
+
         Some(stored)
     }
 }

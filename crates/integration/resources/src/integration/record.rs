@@ -103,11 +103,13 @@ pub fn edit_record(encoded: &EncodedRecord, edit: impl FnOnce(&mut Message)) -> 
     let (Stored::Record(record), trailer) = decode(encoded)? else { return None };
     let mut record = record.into_owned();
     edit(Arc::make_mut(&mut record.message));
+
     let mut edited = encode_record(&record);
     edited.0.extend_from_slice(trailer);
     if let Some(at) = record_stamp(encoded) {
         stamp_record(&mut edited, at);
     }
+
     Some(edited)
 }
 

@@ -47,12 +47,14 @@ fn redact_pem(pem: &str) -> String {
 /// Returns the credentials to withhold if `body` has an address that `stored` does not have, or weakens TLS.
 pub(crate) fn secrets_not_kept(body: &Map<String, Value>, stored: &Map<String, Value>) -> &'static [&'static str] {
     let known = addresses(stored);
+
     // Turning on TLS for the same host reveals nothing.
     let is_known = |address: &String| known.contains(address) || known.contains(&address.replacen("s://", "://", 1));
     let is_same_destination = body.get("type") == stored.get("type")
         && tls_level(body) >= tls_level(stored)
         && keeps_login(body, stored)
         && addresses(body).iter().all(is_known);
+
     if is_same_destination { &[] } else { TRANSMITTED_SECRETS }
 }
 
@@ -88,6 +90,7 @@ fn addresses(body: &Map<String, Value>) -> Vec<String> {
         let default = DEFAULT_PORTS.iter().find(|(scheme, _)| origin.starts_with(*scheme));
         vec![default.and_then(|(_, port)| origin.strip_suffix(*port)).unwrap_or(&origin).to_owned()]
     };
+
     let fields = ADDRESS_FIELDS.into_iter().filter_map(|field| body.get(field));
     let values = fields.flat_map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
     values.filter_map(Value::as_str).flat_map(normalize).collect()

@@ -35,12 +35,14 @@ impl LenientTemplate {
         let Ok(template) = Template::parse(text, |name| Some(format!("${{{name}}}"))) else {
             return LenientTemplate(vec![Piece::Text(text.to_owned())]);
         };
+
         let piece = |part: &TemplatePart<String>| match part {
             TemplatePart::Text(text) => Piece::Text(text.to_string()),
             TemplatePart::Variable(text) => {
                 RecordTemplate::parse("", text).map_or_else(|_| Piece::Text(text.clone()), Piece::Variable)
             }
         };
+
         LenientTemplate(template.parts().iter().map(piece).collect())
     }
 
@@ -73,6 +75,7 @@ impl LenientTemplate {
                 }
             }
         }
+
         Ok(rendered)
     }
 }
@@ -130,17 +133,21 @@ impl RequestTemplate {
             if let Some(name) = template.variables().find_map(|variable| variable.render(fields).1) {
                 return Err(format!("${{{name}}} in the path of the sink's url has no value"));
             }
+
             let segment = template.render(fields, ESCAPED_IN_URL, &mut remaining)?;
             if !template.is_literal() && changes_directory(&segment) {
                 return Err("a variable puts an empty segment, . or .. into the path of the sink's url".to_owned());
             }
+
             url.extend(["/", segment.as_str()]);
         }
+
         url.push_str(&self.query.render(fields, ESCAPED_IN_URL, &mut remaining)?);
         let mut headers = Vec::new();
         for (name, template) in self.headers.iter().filter(|(_, template)| !template.is_literal()) {
             headers.push((name.clone(), Secret(template.render(fields, ESCAPED_IN_HEADER, &mut remaining)?)));
         }
+
         Ok(RequestParts { url: Secret(url), headers })
     }
 }

@@ -72,11 +72,13 @@ impl RuleSettings {
         if !(1..=SINKS_MAX).contains(&self.sinks.len()) {
             return Err(InvalidResource::new("sinks", format_args!("must name 1 to {SINKS_MAX} sinks")));
         }
+
         for (index, sink) in self.sinks.iter().enumerate() {
             if validate_resource_name(sink).is_err() || self.sinks[..index].contains(sink) {
                 return Err(InvalidResource::new(format!("sinks[{index}]"), "must be the name of a sink, listed once"));
             }
         }
+
         let keep_input_bytes = self.keep_input_bytes;
         if keep_input_bytes > Some(KEEP_INPUT_BYTES_MAX) {
             return Err(InvalidResource::new(
@@ -84,6 +86,7 @@ impl RuleSettings {
                 format_args!("must be at most {KEEP_INPUT_BYTES_MAX}"),
             ));
         }
+
         let fingerprint = fnv_1a(self.sql.bytes().chain(self.dialect.map(|dialect| dialect as u8)));
         let sinks = self.sinks.iter().map(|sink| sink.as_str().into()).collect();
         Ok(CompiledRule {
@@ -170,6 +173,7 @@ impl RuleStatement {
             RuleDialect::Emqx => Dialect::Emqx,
             RuleDialect::Aws => Dialect::Aws,
         });
+
         let events = EVENTS.each_ref().map(|event| (event.topic, Vec::from_iter(event.fields())));
         let parsed = Statement::parse(sql, Options { dialect, rule, events: &events });
         parsed.map(|parsed| RuleStatement { parsed }).map_err(|error| InvalidResource::new("sql", error))

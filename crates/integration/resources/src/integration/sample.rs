@@ -32,6 +32,7 @@ pub fn test_statement(
 ) -> Result<SampleResult, RuleError> {
     let parsed = &statement.parsed;
     let given = record.message.clone();
+
     // A payload on one of AWS's topics already has AWS's fields.
     let needs_aws_event = parsed.dialect() == Dialect::Aws && given.payload.is_empty();
     let mut client_id = parsed.selected_client().filter(|_| !has_client_id);
@@ -41,16 +42,20 @@ pub fn test_statement(
             Arc::make_mut(&mut record.message).topic = topic.to_owned();
         }
     }
+
     if let Some(client_id) = client_id.and_then(|id| ClientId::new(id).ok()) {
         record.client_id = client_id;
     }
+
     let event = sample_event(&record).filter(|_| given.payload.is_empty());
     if let Some(event) = &event {
         Arc::make_mut(&mut record.message).payload = event.clone().into_bytes();
     }
+
     let mut input = Input::new(&record);
     input.node = SAMPLE_NODE;
     input.is_sample = true;
+
     let mut warnings: Vec<_> = statement.warnings().into_iter().chain(statement.dialect_warning()).collect();
     let (rejected_by, records) = match parsed.evaluate(&input)? {
         Outcome::Rejected(clause) => (Some(clause.name()), Vec::new()),
@@ -61,6 +66,7 @@ pub fn test_statement(
             (None, records)
         }
     };
+
     let of_result =
         parsed.result_warning(&input, &records).map(|one| ResourceWarning::new(one.code, "sql", one.message));
     warnings.extend(of_result);
@@ -140,6 +146,7 @@ mod tests {
         let topic = sample_topic(&statement);
         let properties = MessageProperties::default();
         assert!(statement.matches_topic(&topic), "{topic}");
+
         let message = Message { topic, payload: Vec::new(), qos: QoS::AtLeastOnce, retain: false, properties }.into();
         let id = MessageId::new(1, 1, 1);
         let client_id = ClientId::new("c").unwrap();

@@ -154,6 +154,7 @@ impl SinkSettings {
         ) -> Result<(SinkTarget, String), InvalidResource> {
             decode_target::<T>(fields).map(|settings| (settings.endpoint(), settings)).map(|(at, one)| (wrap(one), at))
         }
+
         match self.kind {
             SinkType::Http => decode(&self.target, SinkTarget::Http),
             SinkType::Kafka => decode(&self.target, SinkTarget::Kafka),
@@ -171,13 +172,16 @@ impl SinkSettings {
         {
             *fixed_topic = self.topic.clone().filter(|topic| !topic.contains("${"));
         }
+
         super::validate_remark(&self.remark)?;
         if self.spool_bytes_max < SPOOL_BYTES_MIN {
             return Err(InvalidResource::new("spool_bytes_max", format_args!("must be at least {SPOOL_BYTES_MIN}")));
         }
+
         if !(1..=BATCH_RECORDS_MAX).contains(&self.batch_records) {
             return Err(InvalidResource::new("batch_records", format_args!("must be from 1 to {BATCH_RECORDS_MAX}")));
         }
+
         let topic = match (self.kind, self.topic.as_deref()) {
             (SinkType::Http | SinkType::Postgres, None) => None,
             (SinkType::Postgres, Some(_)) => {
@@ -188,15 +192,18 @@ impl SinkSettings {
             (_, None | Some("")) => return Err(InvalidResource::new("topic", "this field is required")),
             (_, topic) => topic,
         };
+
         let topic = topic.map(|text| RecordTemplate::parse("topic", text)).transpose()?;
         if let Some(problem) = topic.as_ref().and_then(|topic| self.topic_problem(&topic.sample())) {
             return Err(InvalidResource::new("topic", problem));
         }
+
         let request = if let SinkTarget::Http(http) = &target { Some(RequestTemplate::parse(http)) } else { None };
         let value = self.value.as_deref().map(|text| RecordTemplate::parse("value", text)).transpose()?;
         if let SinkTarget::Postgres(postgres) = &mut target {
             postgres.has_json_template = value.as_ref().is_some_and(RecordTemplate::is_json);
         }
+
         let message = match (&target, &topic) {
             (SinkTarget::Republish(_), _) if self.key != KEY_DEFAULT => {
                 return Err(InvalidResource::new("key", "a republish sink has no key; it keeps the order per topic"));
@@ -206,6 +213,7 @@ impl SinkSettings {
             }
             _ => None,
         };
+
         Ok(CompiledSink {
             message,
             request: request.filter(|template| template.variables().next().is_some()),
@@ -326,6 +334,7 @@ impl CompiledSink {
             let message = Arc::new(template.render(&record)?);
             return Ok((message.topic.clone(), String::new(), Record { message, ..record }));
         }
+
         let fields = RecordFields::new(&record);
         let text = |bytes: Vec<u8>| {
             String::from_utf8(bytes).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
@@ -334,11 +343,13 @@ impl CompiledSink {
             (_, Some(name)) => return Err(format!("${{{name}}} in the sink's topic has no value")),
             (topic, None) => text(topic),
         };
+
         let key = text(self.key.render(&fields).0);
         let Some(payload) = self.value.as_ref().map(|template| template.render_value(&fields)) else {
             drop(fields);
             return Ok((topic, key, record));
         };
+
         let mut message = Message { payload, ..Message::clone(&record.message) };
         message.properties.utf8_payload = false;
         message.properties.content_type = None;

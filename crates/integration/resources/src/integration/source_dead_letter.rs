@@ -38,9 +38,11 @@ impl SourceDeadLetter {
         if whole.0.len() <= LETTER_BYTES_MAX {
             return whole;
         }
+
         for text in [&mut self.record.topic, &mut self.record.key] {
             text.truncate(text.floor_char_boundary(TRUNCATED_BYTES));
         }
+
         self.record.payload.truncate(TRUNCATED_BYTES);
         self.record.properties = Default::default();
         self.reason.push_str("; only the start of the record is stored");
@@ -73,6 +75,7 @@ impl SourceDeadLetter {
         let Some(mut letter) = Self::decode(&encoded).filter(|letter| !letter.is_truncated) else {
             return Err(encoded);
         };
+
         let waited_s = u32::try_from(age_ms / 1_000).unwrap_or(u32::MAX);
         let remaining_s = letter.record.properties.expiry_s.map(|expiry_s| expiry_s.saturating_sub(waited_s));
         if remaining_s == Some(0) {
@@ -82,6 +85,7 @@ impl SourceDeadLetter {
             }
             return Err(kept);
         }
+
         letter.record.properties.expiry_s = remaining_s;
         Ok(letter.record)
     }

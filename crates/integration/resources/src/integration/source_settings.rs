@@ -109,15 +109,18 @@ impl SourceSettings {
     pub(crate) fn compile(&self) -> Result<CompiledSource, InvalidResource> {
         let target = self.decode_target()?;
         super::validate_remark(&self.remark)?;
+
         let variable = |name: &str| match name {
             "topic" => Some(Variable::Topic),
             "key" => Some(Variable::Key),
             _ => None,
         };
+
         let topic = Template::parse(&self.topic, variable)
             .map_err(|error| InvalidResource::new("topic", format_args!("{error}; the variables are topic and key")))?;
         check_topic(&topic.render(|_| Some("x")).unwrap_or_default())
             .map_err(|problem| InvalidResource::new("topic", problem))?;
+
         let qos = match self.qos {
             None => None,
             Some(0) => Some(QoS::AtMostOnce),
@@ -126,6 +129,7 @@ impl SourceSettings {
                 return Err(InvalidResource::new("qos", "must be 0 or 1, because a source can repeat a message"));
             }
         };
+
         Ok(CompiledSource { target, enabled: self.enabled, topic, qos, retain: self.retain })
     }
 
@@ -137,11 +141,13 @@ impl SourceSettings {
             Some("mqtt") => ("client_id", format!("-{}-source", write.name)),
             _ => return,
         };
+
         let is_cluster_id =
             |id: &str| id.len() == write.cluster_id.len() && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let stored = write.stored.get(field).and_then(Value::as_str);
         let stored_id = stored.and_then(|text| text.strip_prefix("rollcall-")?.strip_suffix(&suffix));
         let cluster_id = stored_id.filter(|id| is_cluster_id(id)).unwrap_or(write.cluster_id);
+
         if body.get(field).is_none_or(Value::is_null) {
             body.insert(field.to_owned(), format!("rollcall-{cluster_id}{suffix}").into());
         }
@@ -178,12 +184,14 @@ impl CompiledSource {
                     .filters
                     .iter()
                     .map(|filter| split_shared(filter).map_or(filter.as_str(), |(_, rest)| rest));
+
                 subscribed
                     .chain(settings.prefixes.mapped_filters())
                     .map(|filter| settings.prefixes.apply(filter))
                     .collect()
             }
         };
+
         let rendered = remote.iter().filter_map(|topic| {
             self.topic.render(|variable| Some(if *variable == Variable::Topic { topic.as_str() } else { "#" }))
         });
@@ -200,18 +208,22 @@ impl CompiledSource {
         let topic = mqtt.map(|mqtt| mqtt.prefixes.apply(&topic)).unwrap_or(topic);
         let value = |variable: &Variable| Some(if *variable == Variable::Topic { &topic } else { &key });
         let topic = self.topic.render(value).unwrap_or_default();
+
         // The settings, and never the other system, choose a root such as `$aws`.
         let has_added_root = mqtt.is_some_and(|mqtt| mqtt.prefixes.adds_root_of(&topic));
         check_topic(topic.strip_prefix('$').filter(|_| has_added_root).unwrap_or(&topic))?;
+
         if mqtt.is_some_and(|mqtt| mqtt.drop_point_to_point) && filter_matches(POINT_TO_POINT_FILTER, &topic) {
             return Err(POINT_TO_POINT_DROPPED.to_owned());
         }
+
         // Headers of other systems may hold what an MQTT string cannot, or what makes a subscriber disconnect.
         let user = properties.user.iter_mut().flat_map(|(name, value)| [name, value]);
         let texts = user.chain(&mut properties.content_type).chain(&mut properties.response_topic);
         for text in texts.filter(|text| text.contains(is_disallowed_in_mqtt)) {
             *text = text.replace(is_disallowed_in_mqtt, "\u{FFFD}");
         }
+
         properties.user.retain(|(name, value)| name.len().max(value.len()) <= usize::from(u16::MAX));
         let qos = self.qos.or(qos).unwrap_or(QoS::AtLeastOnce).min(QoS::AtLeastOnce);
         Ok(Message { topic, payload, qos, retain: self.retain.unwrap_or(retain), properties })
@@ -234,6 +246,7 @@ fn widen_wildcards(pattern: &str) -> String {
         }
         levels.push(if level.contains('+') { "+" } else { level });
     }
+
     levels.join("/")
 }
 
@@ -242,6 +255,7 @@ fn check_topic(topic: &str) -> Result<(), String> {
     if topic.contains(is_disallowed_in_mqtt) {
         return Err("the topic name contains a control character".to_owned());
     }
+
     match topic.starts_with('$') {
         true => Err("a source cannot publish to a topic that starts with $".to_owned()),
         false => Ok(()),

@@ -45,6 +45,7 @@ impl RecordTemplate {
                 },
             }
         }
+
         (bytes, missing)
     }
 
@@ -82,6 +83,7 @@ impl RecordTemplate {
                 TemplatePart::Variable(Variable { path, .. }) => json += &value(path, false).to_string(),
             }
         }
+
         json.into_bytes()
     }
 
@@ -94,6 +96,7 @@ impl RecordTemplate {
                 TemplatePart::Variable(Variable { name, path }) => bytes.extend(value(path).ok_or(&**name)?),
             }
         }
+
         Ok(bytes)
     }
 

@@ -54,13 +54,16 @@ impl ResourceKind for AccessKeyKind {
             let problem = format_args!("must have {min} to {max} printable ASCII characters, without spaces");
             return Err(InvalidResource::new("secret_key", problem));
         }
+
         if key.role == Role::Client {
             return Err(InvalidResource::new("role", "must be viewer, operator or admin"));
         }
+
         if key.remark.chars().count() > REMARK_CHARACTERS_MAX {
             let problem = format_args!("must have at most {REMARK_CHARACTERS_MAX} characters");
             return Err(InvalidResource::new("remark", problem));
         }
+
         Ok(())
     }
 

@@ -61,6 +61,7 @@ impl ResourceKind for HistoryKind {
         if history.filters.len() > FILTERS_MAX {
             return Err(InvalidResource::new("filters", format_args!("must have at most {FILTERS_MAX} entries")));
         }
+
         for (index, filter) in history.filters.iter().enumerate() {
             let field = format!("filters[{index}]");
             check_topic_filter(filter).map_err(|error| InvalidResource::new(&field, error))?;
@@ -68,12 +69,15 @@ impl ResourceKind for HistoryKind {
                 return Err(InvalidResource::new(field, "must not be a shared subscription"));
             }
         }
+
         if history.age_s == 0 {
             return Err(InvalidResource::new("age_s", "must be at least 1"));
         }
+
         if history.bytes_max < BYTES_MIN {
             return Err(InvalidResource::new("bytes_max", format_args!("must be at least {BYTES_MIN}")));
         }
+
         Ok(())
     }
 

@@ -53,18 +53,22 @@ impl ResourceKind for UserLimitKind {
         if body.username.is_some() == body.username_prefix.is_some() {
             return Err(InvalidResource::new("", "must have either username or username_prefix"));
         }
+
         if body.queue_messages.is_none() && body.queue_bytes.is_none() && body.inflight.is_none() {
             return Err(InvalidResource::new("", "must set queue_messages, queue_bytes or inflight"));
         }
+
         if body.queue_bytes == Some(0) {
             return Err(InvalidResource::new(
                 "queue_bytes",
                 "must be at least 1; omit it to keep the configured limit",
             ));
         }
+
         if let Some(size) = body.inflight.filter(|size| !(1..=INFLIGHT_MAX).contains(size)) {
             return Err(InvalidResource::new("inflight", format_args!("must be from 1 to {INFLIGHT_MAX}, not {size}")));
         }
+
         Ok(())
     }
 
@@ -83,6 +87,7 @@ impl ResourceKind for UserLimitKind {
             all.by_username.extend(body.username.map(|username| (username, limit)));
             all.by_prefix.extend(body.username_prefix.map(|prefix| (prefix, limit)));
         }
+
         all
     }
 }

@@ -37,6 +37,7 @@ impl de::Error for InvalidResource {
             Unexpected::Map => "an object",
             _ => "another type",
         };
+
         Self::custom(format_args!("expected {}, found {found}", in_json_terms(expected)))
     }
 

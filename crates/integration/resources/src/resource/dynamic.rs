@@ -78,6 +78,7 @@ impl DynResourceKind {
         for field in self.redacted_fields {
             kept.depends_on_stored |= field.restore(body, &mut stored);
         }
+
         let not_kept = (self.secrets_not_kept)(body, &stored);
         for &path in self.secret_fields {
             let is_withheld = not_kept.contains(&path) && secrets::take(&mut stored, path).is_some();
@@ -86,6 +87,7 @@ impl DynResourceKind {
                 kept.withheld.extend(is_withheld.then_some(path));
             }
         }
+
         kept
     }
 }
@@ -103,11 +105,13 @@ fn parse(stored: &ResourceBody) -> Map<String, Value> {
 fn normalize<K: ResourceKind>(body: &Value) -> Result<ResourceContent, InvalidResource> {
     let body: K::Body = decode(body)?;
     K::validate(&body)?;
+
     let text = serde_json::to_string(&body).map_err(|error| InvalidResource::new("", error))?;
     if text.len() > K::BODY_BYTES_MAX {
         let problem = format!("has {} bytes as compact JSON, but the limit is {}", text.len(), K::BODY_BYTES_MAX);
         return Err(InvalidResource::new("", problem + K::SIZE_ADVICE));
     }
+
     let uses = K::uses(&body).into_iter().collect();
     Ok(ResourceContent { body: ResourceBody(text.into()), uses, format: K::format_version(&body) })
 }

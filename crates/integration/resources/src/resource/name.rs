@@ -17,6 +17,7 @@ pub fn validate_resource_name(name: &str) -> Result<(), InvalidResource> {
     } else {
         return Ok(());
     };
+
     Err(InvalidResource::new("name", problem))
 }
 

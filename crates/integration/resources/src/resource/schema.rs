@@ -33,6 +33,7 @@ fn inline(schema: &Value, types: &Map<String, Value>) -> Keywords {
         let referenced = schema["$ref"].as_str().and_then(|location| types.get(location));
         referenced.map(|referenced| inline_type(referenced, types)).unwrap_or_default()
     };
+
     for (keyword, value) in schema.as_object().into_iter().flatten() {
         let value = match (keyword.as_str(), value) {
             // utoipa's formats are signed, so `int32` would understate the range of a `u32`.
@@ -57,6 +58,7 @@ fn inline(schema: &Value, types: &Map<String, Value>) -> Keywords {
         };
         keywords.insert(keyword.clone(), value);
     }
+
     keywords
 }
 
@@ -99,6 +101,7 @@ mod tests {
     fn named_types_are_inlined_with_the_descriptions_of_their_fields() {
         let settings = Settings { key: Some(Pem(String::new())), servers: vec![Server { port: 1 }], formatted: true };
         assert_eq!(json!(settings), json!({"key": "", "servers": [{"port": 1}], "format": true}));
+
         let port = json!({"type": "integer", "minimum": 0});
         let server = json!({"type": "object", "required": ["port"], "properties": {"port": port}});
         let properties = json!({

@@ -70,6 +70,7 @@ pub(super) fn keep_if_omitted(body: &mut Object, stored: &mut Object, path: &str
         }
         return false;
     }
+
     parent.extend(take(stored, path).map(|secret| (field.to_owned(), secret)));
     true
 }

@@ -40,6 +40,7 @@ impl ResourceWarning {
                 break;
             }
         }
+
         kept
     }
 }

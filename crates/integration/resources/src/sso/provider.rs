@@ -76,9 +76,11 @@ pub fn secure_url(text: &str) -> Result<Url, String> {
         Some(Host::Ipv6(address)) => address.is_loopback(),
         None => false,
     };
+
     if !url.username().is_empty() || url.password().is_some() || text.contains(char::is_whitespace) {
         return Err("must not contain credentials or spaces".to_owned());
     }
+
     match (url.scheme(), is_loopback) {
         ("https", _) | ("http", true) => Ok(url),
         _ => Err("must start with https://; plain HTTP is accepted only on loopback".to_owned()),
@@ -125,19 +127,25 @@ impl ResourceKind for SsoProviderKind {
             if is_wrong { Err(InvalidResource::new(field, problem)) } else { Ok(()) }
         };
         secure_url(&body.issuer).map_err(|problem| InvalidResource::new("issuer", problem))?;
+
         let has_suffix = body.issuer.contains("/.well-known/") || body.issuer.contains(['?', '#']);
         reject(has_suffix, "issuer", "must not include /.well-known/, a query or a fragment")?;
+
         if let Some(url) = &body.jwks_url {
             secure_url(url).map_err(|problem| InvalidResource::new("jwks_url", problem))?;
         }
+
         let is_unused = body.client_id.is_none() && body.audiences.is_empty();
         reject(is_unused, "", "must have client_id for people, or audiences for bearer tokens")?;
         reject(body.client_id.as_deref() == Some(""), "client_id", "must not be empty")?;
         reject(body.audiences.iter().any(String::is_empty), "audiences", "must not contain an empty value")?;
+
         let is_missing = body.client_secret.as_ref().is_some_and(|text| text.is_empty() || text.starts_with("file:"));
         reject(is_missing, "client_secret", "must be the secret itself; a manifest can use from_file or from_env")?;
+
         let is_not_pem = body.ca.as_ref().is_some_and(|pem| !pem.contains("-----BEGIN CERTIFICATE-----"));
         reject(is_not_pem, "ca", "must be the text of certificates in PEM")?;
+
         let range = format!("must be from {} to {}", SESSION_S.start(), SESSION_S.end());
         reject(!SESSION_S.contains(&body.session_s), "session_s", &range)?;
         body.rules.iter().enumerate().try_for_each(|(index, rule)| rule.validate(index, &body.issuer))

@@ -61,22 +61,27 @@ impl SsoRule {
         if self.claims.keys().all(|name| GENERIC_CLAIMS.contains(&name.as_str())) {
             return Err(invalid(".claims", "would match every user of the issuer; add a claim such as groups or sub"));
         }
+
         if let Some((_, owned)) = PUBLIC_ISSUERS.iter().find(|(public, _)| *public == issuer)
             && !owned.iter().any(|name| self.claims.contains_key(*name))
         {
             let problem = format!("anyone can get a token from this issuer; add one of {}", owned.join(", "));
             return Err(invalid(".claims", &problem));
         }
+
         if self.claims.values().any(|value| value.is_empty() || value.contains('*')) {
             return Err(invalid(".claims", "values are compared exactly, and must not be empty or contain *"));
         }
+
         if self.role == Role::Client {
             return Err(invalid(".role", "must be viewer, operator or admin"));
         }
+
         if let Some(name) = self.scopes.iter().flatten().find(|name| Scope::from_name(name).is_none()) {
             let known = Scope::ALL.map(Scope::name).join(", ");
             return Err(invalid(".scopes", &format!("unknown scope {name:?}; the scopes are {known}")));
         }
+
         self.restriction().validate(self.role).map_err(|error| invalid("", &error.to_string()))
     }
 }

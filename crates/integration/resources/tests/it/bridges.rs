@@ -17,15 +17,18 @@ fn a_source_replaces_the_first_matching_prefix_and_checks_the_result() {
         {"filter": "site/#", "remove": "site/"},
         {"filter": "$aws/#", "remove": "$aws", "add": "$aws"},
     ]);
+
     let body = json!({"filters": ["#"], "prefixes": prefixes, "drop_point_to_point": true});
     let sources = SourceKind::compile(vec![("s".into(), mqtt(body))]);
     let convert = |topic: &str| sources["s"].message(SourceRecord { topic: topic.into(), ..Default::default() });
     for (remote, local) in [("site/a/x", "first/x"), ("site/b", "b"), ("a/p2p", "a/p2p"), ("$aws/x", "$aws/x")] {
         assert_eq!(convert(remote).unwrap().topic, local);
     }
+
     for remote in ["site/", "site/$events/gap", "site/news/p2p/lock"] {
         assert!(convert(remote).is_err(), "{remote}");
     }
+
     let reserved = json!({"filters": ["#"], "prefixes": [{"filter": "#", "add": "$SYS/"}]});
     assert_eq!(SourceKind::validate(&mqtt(reserved)).unwrap_err().field, "prefixes");
 }

@@ -72,6 +72,7 @@ fn an_invalid_statement_is_rejected_with_its_position() {
         ("SELECT * FROM 't' LIMIT 1", 19),
         ("SELECT * FROM 't' WHERE", 24),
     ];
+
     for (sql, position) in cases {
         let error = RuleStatement::parse(sql).err().unwrap().to_string();
         assert!(error.contains(&format!("position {position}:")), "{sql}: {error}");
@@ -166,11 +167,14 @@ fn a_provenance_keeps_its_bytes_and_leaves_the_record_readable() {
         elements: Some(Elements { array_length: 5, indexes: vec![3] }),
         input,
     });
+
     let encoded = all.iter().fold(encode_record(&record), |encoded, one| one.append_to(encoded));
     assert_eq!(stored_in(8, "provenance", &[("record", encoded.0.clone())])[0], encoded.0);
+
     let mut stamped = encoded.clone();
     stamp_record(&mut stamped, ClusterTime(300));
     assert_eq!(stored_in(9, "stamped-record", &[("record", stamped.0.clone())])[0], stamped.0);
+
     for (encoded, stamp) in [(encoded, None), (stamped, Some(ClusterTime(300)))] {
         assert!(Provenance::read_all(&encoded).eq(all.clone()));
         assert_eq!((decode_record(&encoded).as_ref(), record_stamp(&encoded)), (Some(&record), stamp));
@@ -209,10 +213,12 @@ fn a_retained_dead_letter_keeps_its_version() {
 fn a_source_retries_neither_an_expired_nor_a_truncated_record() {
     let mut stamped = source_letter(vec![1]).encode();
     stamp_record(&mut stamped, ClusterTime(1_000));
+
     let retry = |now_ms: u64| SourceDeadLetter::retry(stamped.clone(), now_ms - 1_000);
     assert_eq!(record_stamp(&retry(61_000).unwrap_err()), Some(ClusterTime(1_000)));
     assert_eq!(retry(21_000).unwrap().properties.expiry_s, Some(40));
     assert!(SourceDeadLetter::decode(&retry(61_000).unwrap_err()).unwrap().reason.contains("expired"));
+
     let mut huge = source_letter(vec![0; 1 << 16]);
     huge.record.key = "€".repeat(6 << 20);
     assert!(SourceDeadLetter::retry(huge.encode(), 1_000).unwrap_err().0.len() < 1 << 14);

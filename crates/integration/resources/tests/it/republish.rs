@@ -21,9 +21,11 @@ fn a_payload_cannot_choose_a_special_topic() {
     {
         assert!(topic("${payload.to}", to).unwrap_err().contains("cannot publish"), "{to:?}");
     }
+
     assert!(topic("a/${payload.to}", "p2p/car").is_err());
     assert_eq!(topic("a/p2p/${payload.to}", "car").unwrap(), "a/p2p/car");
     assert_eq!(topic("$aws/${payload.to}", "a/b").unwrap(), "$aws/a/b");
+
     for template in ["$SYS/${payload.to}", "$${payload.to}/a", "a/+"] {
         assert_eq!(topic(template, "SYS").unwrap_err(), "invalid topic");
     }
@@ -45,6 +47,7 @@ fn flags_and_properties_come_from_templates() {
         "response_topic": "re/${clientid}", "user_properties": {"username": "${clientid}"},
         "user_properties_from": "${payload.more}",
     });
+
     let message = render(sink.clone(), &json!({"q": 2, "r": true, "more": {"n": 1, "rollcall-via": "x"}})).unwrap();
     assert_eq!((message.qos, message.retain, message.properties.expiry_s), (QoS::ExactlyOnce, true, Some(9)));
     assert_eq!(message.properties.response_topic.as_deref(), Some("re/car"));

@@ -49,15 +49,18 @@ fn run(Case { sql, input, expected, .. }: &Case, dialect: Option<RuleDialect>) -
     let mut sample = record(&topic, input.payload.as_str());
     sample.client_id = ClientId::new(input.client_id.as_deref().unwrap_or("sample")).unwrap();
     sample.username = input.username.as_str().into();
+
     let mut result =
         test_statement(&statement, sample, input.client_id.is_some()).map_err(|error| error.to_string())?;
     if result.rejected_by.is_none() && result.records.is_empty() {
         result.records.push(serde_json::from_str(result.event.as_ref().unwrap_or(&input.payload)).unwrap());
     }
+
     let is_right = match expected {
         Expected::Records(records) => agrees(records, &Value::Array(result.records)),
         Expected::NoMatch(clause) => result.rejected_by == Some(clause.as_str()),
     };
+
     if is_right { Ok(()) } else { Err(result.warnings.into_iter().map(|warning| warning.message).collect()) }
 }
 

@@ -46,6 +46,7 @@ fn fuzzed_statements_are_rejected_with_a_position_or_give_the_same_result_twice(
                 Err(error) => return Err(format!("{sql:?}: {error}")),
             }
         }
+
         Ok(shape(results))
     });
 }
@@ -57,6 +58,7 @@ fn fuzzed_conditions_mean_the_same_in_a_rule_as_in_a_subscription() {
         let text = String::from_utf8_lossy(input);
         let message = record("t", PAYLOAD);
         let Ok(condition) = Condition::parse(&text) else { return Ok(0) };
+
         let rule =
             RuleStatement::parse(&format!("SELECT * FROM 't' WHERE {text}")).map_err(|error| error.to_string())?;
         let fields = RecordFields::new(&message);

@@ -62,6 +62,7 @@ fn a_disconnect_reason_may_be_spelt_as_in_emqx() {
         assert_eq!(result(&sql, &event("takeovered")), json!({"why": "takeovered"}), "{sql}");
         assert_eq!((result(&sql, &event("normal")), warnings(&sql)), (Value::Null, vec![]), "{sql}");
     }
+
     let message = record("t", r#"{"reason":"takenover"}"#);
     assert!(result("SELECT qos FROM 't' WHERE payload.reason = 'takenover'", &message).is_object());
 }
@@ -74,6 +75,7 @@ fn a_subscription_event_has_the_fields_of_the_subscription() {
         result(&format!("SELECT topic, qos, peerhost FROM '{SUBSCRIBED}' WHERE topic = 'valves/7'"), &event),
         fields
     );
+
     for rest in ["'$events/#'".to_owned(), format!("'{SUBSCRIBED}' WHERE topic = '{SUBSCRIBED}'")] {
         let sql = format!("SELECT topic FROM {rest}");
         assert_eq!((result(&sql, &event), warnings(&sql)), (json!({"topic": SUBSCRIBED}), vec!["ambiguous_name"]));

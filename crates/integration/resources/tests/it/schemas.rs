@@ -21,6 +21,7 @@ fn body_of_type(path: &str, name: &str) -> Value {
         ("sources", "rocketmq") => json!({"endpoint": "127.0.0.1:1", "topics": ["a"], "consumer_group": "a"}),
         _ => panic!("add a body for {path} of type {name}"),
     };
+
     body["type"] = json!(name);
     body
 }
@@ -37,9 +38,11 @@ fn check_fields(kind: &DynResourceKind, body: &Value, pointer: &str, schema: &Va
             fields.extend(value.map(|value| (name.clone(), value)));
             kind.validate(&body)
         };
+
         if let Some(default) = field.get("default") {
             assert_eq!(validate_with(Some(default.clone())), validate_with(None), "default of {at} in {body}");
         }
+
         for keyword in ["minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems"] {
             let Some(bound) = field[keyword].as_i64() else { continue };
             let of_size = |size: i64| match keyword {
@@ -47,10 +50,12 @@ fn check_fields(kind: &DynResourceKind, body: &Value, pointer: &str, schema: &Va
                 "minItems" | "maxItems" => Value::Array(vec![object[name][0].clone(); size as usize]),
                 _ => json!(size),
             };
+
             let beyond = if keyword.starts_with("min") { bound - 1 } else { bound + 1 };
             assert_eq!(validate_with(Some(of_size(bound))).err(), None, "{keyword} of {at} in {body}");
             assert!(validate_with(Some(of_size(beyond))).is_err(), "beyond {keyword} of {at} in {body}");
         }
+
         check_fields(kind, body, &at, field);
         check_fields(kind, body, &format!("{at}/0"), &field["items"]);
     }
@@ -61,9 +66,11 @@ fn the_bounds_and_defaults_in_every_schema_match_the_validation() {
     for kind in RESOURCE_KINDS {
         let schema = (kind.schema)();
         check_fields(kind, &(kind.example)(), "", &schema);
+
         let Some(alternatives) = schema["oneOf"].as_array() else { continue };
         let names: Vec<&str> = alternatives.iter().map(|one| one["title"].as_str().unwrap()).collect();
         assert_eq!(json!(names), schema["properties"]["type"]["enum"]);
+
         for (name, alternative) in names.into_iter().zip(alternatives) {
             check_fields(kind, &body_of_type(kind.path, name), "", alternative);
         }

@@ -12,6 +12,7 @@ const PAYLOAD: &str = "payload is parsed JSON here, a string in EMQX, and a fiel
 pub(crate) fn ambiguity(tree: &Tree, filters: &[String]) -> Option<Warning> {
     let names = || tree.nodes().filter_map(Node::as_path).map(first_key);
     let has_events = filters.iter().any(|filter| is_event_topic(filter));
+
     // Only a statement that was written for Rollcall has these.
     let is_own_event =
         |filter: &String| is_event_topic(filter) && Event::of_topic(filter).is_none() && filter != "$events/#";
@@ -19,6 +20,7 @@ pub(crate) fn ambiguity(tree: &Tree, filters: &[String]) -> Option<Warning> {
     if filters.iter().any(is_own_event) || names().any(|name| is_own_name(name) && !is_computed(tree, name)) {
         return None;
     }
+
     // EMQX puts topics in double quotes, and AWS in single ones.
     let like_aws = !has_events && tree.for_each.is_none() && tree.from.iter().all(|source| !source.is_double_quoted);
     let difference = (filters.iter().find_map(|filter| of_filter(filter)))
@@ -72,6 +74,7 @@ fn branches(node: &Node) -> &[Node] {
 
 fn of_node(tree: &Tree, node: &Node, has_events: bool, like_aws: bool) -> Option<String> {
     const INDEXES: &str = "indexes start at 0 here and in AWS, and at 1 in EMQX";
+
     let name = match &node.kind {
         Kind::Name(path) if path.iter().any(|one| matches!(one, Segment::Index(_))) => return Some(INDEXES.into()),
         Kind::Access if !like_aws => return Some(INDEXES.into()),
@@ -90,6 +93,7 @@ fn of_node(tree: &Tree, node: &Node, has_events: bool, like_aws: bool) -> Option
         }
         _ => first_key(node.as_path()?),
     };
+
     let is_renamed =
         |(output, one): (&str, &Node)| output == name && one.as_path().is_none_or(|path| first_key(path) != name);
     let is_alias = is_defined(tree, name, node.at) && tree.select.iter().filter_map(Item::named).any(is_renamed);
@@ -110,5 +114,6 @@ fn of_node(tree: &Tree, node: &Node, has_events: bool, like_aws: bool) -> Option
     } else {
         return None;
     };
+
     Some(format!("{name} {problem}"))
 }

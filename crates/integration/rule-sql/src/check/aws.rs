@@ -25,12 +25,14 @@ pub(super) fn warnings(tree: &Tree) -> Vec<Warning> {
     if tree.from.is_empty() {
         warnings.push(difference(format!("without FROM, the rule gets only the messages to {AWS_INGEST}RULE_NAME/#")));
     }
+
     for filter in tree.from.iter().map(|source| &source.filter) {
         if filter.starts_with("$aws/") && !filter.starts_with(AWS_EVENTS) && !filter.starts_with(AWS_INGEST) {
             let problem = "Rollcall has no shadows, jobs or other AWS services, so only clients publish here";
             warnings.push(warning("unsupported_filter", format!("{filter:?}: {problem}")));
         }
     }
+
     for name in tree.condition.iter().flat_map(Node::names).map(first_key) {
         let mut outputs = tree.select.iter().filter_map(Item::named);
         if outputs.any(|(output, node)| output == name && node.names().all(|path| first_key(path) != name)) {
@@ -38,6 +40,7 @@ pub(super) fn warnings(tree: &Tree) -> Vec<Warning> {
             warnings.push(warning("alias_not_applied", message));
         }
     }
+
     for (path, operand) in comparisons(tree).filter(|_| selects_only_events(tree)) {
         if let ("disconnectReason", Operand::Text(text)) = (first_key(path), operand)
             && REASONS.iter().all(|(_, reason)| *reason != text)
@@ -45,6 +48,7 @@ pub(super) fn warnings(tree: &Tree) -> Vec<Warning> {
             warnings.push(warning("suspicious_comparison", format!("disconnectReason is never '{text}'")));
         }
     }
+
     warnings
 }
 

@@ -27,9 +27,11 @@ pub(super) fn unsupported(tree: &Tree, filters: &[String], at: usize, path: &[Se
                 "headers" => ", except for headers.peerhost, headers.username and headers.properties",
                 _ => "",
             };
+
             format!("the field {name} is not supported for {}{advice}", event.map_or("messages", Event::topic))
         }
     };
+
     // An output such as `headers.username` does not define the rest of `headers`.
     (first_key(path) == "headers" || !is_defined(tree, first_key(path), at)).then_some(problem)
 }
@@ -41,11 +43,13 @@ pub(super) fn warnings(tree: &Tree, filters: &[String]) -> Vec<Warning> {
         let absent: BTreeSet<_> = events(filters).flat_map(unavailable_fields).copied().collect();
         warnings.push(difference(format!("* has EMQX's fields except for {}", Vec::from_iter(absent).join(", "))));
     }
+
     for filter in tree.from.iter().map(|source| &source.filter) {
         if filter.starts_with("$events/") && filter.contains(['+', '#']) {
             warnings.push(difference(format!("{filter} selects only connects, disconnects and subscription changes")));
         }
     }
+
     warnings
 }
 
@@ -68,11 +72,13 @@ fn check_node(tree: &Tree, node: &Node, known: &BTreeSet<&str>) -> Option<Warnin
         }
         _ => {}
     }
+
     let path = node.as_path()?;
     let name = first_key(path);
     if path.contains(&Segment::Index(0)) {
         return Some(warning("unknown_field", format!("[0] in {name} has no value, because indexes start at 1")));
     }
+
     (!known.contains(name) && !is_defined(tree, name, node.at)).then(|| {
         let advice = format!("write payload.{name} for a field of the payload, or '{name}' for a string");
         warning("unknown_field", format!("{name} has no value, because nothing in FROM has such a field; {advice}"))

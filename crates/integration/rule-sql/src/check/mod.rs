@@ -37,6 +37,7 @@ pub(crate) fn unsupported(tree: &Tree, filters: &[String]) -> Option<(usize, Str
             Dialect::Aws => aws::unsupported(tree, first_key(path)),
             Dialect::Rollcall => None,
         };
+
         Some((node.at, problem?))
     })
 }
@@ -49,12 +50,14 @@ pub(crate) fn warnings(tree: &Tree, filters: &[String]) -> Vec<Warning> {
     };
     warnings.extend(tree.nodes().filter_map(|node| hyphenated_name(tree, node)));
     warnings.extend(tree.nodes().filter_map(regex_difference));
+
     for item in tree.select.iter().filter(|_| tree.dialect != Dialect::Rollcall) {
         if let Item::Output { target, naming: Naming::SourceText, .. } = item {
             let name = first_key(target);
             warnings.push(difference(format!("the output {name} is named by its text; give it a name with AS")));
         }
     }
+
     warnings
 }
 
@@ -87,10 +90,12 @@ pub(crate) fn unreadable_payload(tree: &Tree, input: &Input<'_>) -> Option<Warni
     if input.record.message.payload.is_empty() || !tree.nodes().filter_map(Node::as_path).any(is_field) {
         return None;
     }
+
     let exact = input.checked_json().ok()?;
     if exact.is_undefined() {
         return Some(warning("invalid_json", "the payload is not valid JSON, so its fields have no value"));
     }
+
     let message = "only a rule with a dialect reads long numbers exactly, and accepts NaN or a final null byte; set \
                    \"dialect\" to rollcall";
     (tree.is_basic && exact != input.json()).then(|| warning("dialect_not_named", message))
@@ -101,12 +106,14 @@ pub(crate) fn omitted_output(tree: &Tree, records: &[Json]) -> Option<Warning> {
         let mut keys = path.iter().map_while(|segment| if let Segment::Key(key) = segment { Some(key) } else { None });
         keys.try_fold(record, |object, key| object.get(&**key)).is_none()
     };
+
     let name = tree.select.iter().filter(|_| tree.dialect == Dialect::Emqx).find_map(|item| match item {
         Item::Output { target, .. } if records.iter().any(|record| is_omitted(target, record)) => {
             Some(first_key(&target[target.len() - 1..]))
         }
         _ => None,
     })?;
+
     Some(difference(format!(
         "the output {name} has no value and is omitted; for the string that EMQX 5 writes, use coalesce(…, 'undefined')"
     )))

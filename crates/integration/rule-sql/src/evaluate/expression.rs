@@ -23,6 +23,7 @@ impl Evaluator<'_> {
         if !self.tree.is_basic {
             self.context.work.spend(STEP_COST)?;
         }
+
         let children = &node.children[..];
         match &node.kind {
             Kind::Literal(value) => Ok(value.clone()),
@@ -88,6 +89,7 @@ impl Evaluator<'_> {
             }
             is_known &= term.is_some();
         }
+
         Ok(is_known.then_some(!decisive))
     }
 
@@ -117,6 +119,7 @@ impl Evaluator<'_> {
             if let Kind::Range(first, last) = step.kind {
                 return self.recover("[..]", self.slice(&value, first, last), value.is_missing());
             }
+
             Ok(match self.charged(self.value(step, scope)?)? {
                 Value::Text(key) => value.field(&key),
                 Value::Integer(index) => self.context.index(&value, index),
@@ -146,6 +149,7 @@ impl Evaluator<'_> {
         if self.tree.dialect == Dialect::Aws && operand == Some(Value::Undefined) {
             return Ok(Value::Undefined);
         }
+
         let (tests, results) = branches.split_at(branches.len() / 2);
         for (test, result) in tests.iter().zip(results) {
             let test = self.value(test, scope)?;
@@ -153,6 +157,7 @@ impl Evaluator<'_> {
                 return self.value(result, scope);
             }
         }
+
         self.value(&results[tests.len()], scope)
     }
 
@@ -164,6 +169,7 @@ impl Evaluator<'_> {
                 break;
             }
         }
+
         Ok(value)
     }
 
@@ -177,6 +183,7 @@ impl Evaluator<'_> {
             _ => self.value(node, scope),
         };
         let arguments = nodes.iter().map(argument).collect::<Evaluated<Vec<_>>>()?;
+
         // As in `$where`, the basic functions give NULL for a value of another type.
         let is_lenient = self.tree.dialect == Dialect::Rollcall && function.is_basic();
         if is_lenient {
@@ -186,6 +193,7 @@ impl Evaluator<'_> {
                 _ => return Ok(Value::Null),
             }
         }
+
         let result = function.call(&self.context, prepared, &arguments);
         self.recover(function.name, result, is_lenient || arguments.iter().any(Value::is_missing))
     }

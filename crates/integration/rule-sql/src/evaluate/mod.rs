@@ -92,6 +92,7 @@ pub(crate) fn evaluate(
         context: Context::new(input, rule, tree.dialect, u64::from(is_where) << 32),
         is_where,
     });
+
     let mut variables = Object::new();
     for item in &tree.bindings {
         if let Item::Output { target, node, .. } = item {
@@ -99,19 +100,24 @@ pub(crate) fn evaluate(
             main.context.put(&mut variables, target, value)?;
         }
     }
+
     if let Some(each) = &tree.for_each {
         return main.for_each(each, &filter, variables, iteration);
     }
+
     let scope = Scope::of(&variables);
     let mut outputs = Object::new();
     let (before, after) = tree.select.split_at(tree.names.outputs_before_where);
     main.extend(before, scope, &mut outputs)?;
+
     if !filter.passes(tree.condition.as_ref(), Scope { outputs: &outputs, ..scope })? {
         return Ok(Outcome::Rejected(Clause::Where));
     }
+
     if main.keeps_payload()? {
         return Ok(Outcome::Unchanged);
     }
+
     Ok(match main.select(after, scope, outputs)? {
         Value::Undefined => Outcome::Rejected(Clause::Select),
         output => Outcome::Records(vec![output.to_json(tree.dialect)]),
@@ -125,6 +131,7 @@ impl Evaluator<'_> {
         if tree.dialect != Dialect::Aws {
             return Ok(tree.passes_payload());
         }
+
         // AWS adds no fields to a payload that is not JSON.
         let has_content = !input.record.message.payload.is_empty();
         Ok(input.event().is_none()
@@ -147,24 +154,30 @@ impl Evaluator<'_> {
             false => self.value(&each.array, Scope::of(&variables)),
         };
         variables.insert(each.variable.clone(), array.clone().unwrap_or_default());
+
         if !filter.passes(self.tree.condition.as_ref(), Scope::of(&variables))? {
             return Ok(Outcome::Rejected(Clause::Where));
         }
+
         let items = match array? {
             Value::Array(items) if !items.is_empty() => items,
             _ => return Ok(Outcome::Rejected(Clause::ForEach)),
         };
+
         let mut records = Vec::new();
         let envelope_bytes = self.context.input.envelope_bytes();
         let mut rejected_by = Clause::InCase;
         let mut failure = None;
         iteration.length = items.len();
+
         for (index, item) in items.iter().enumerate() {
             if iteration.only.is_some_and(|only| only.binary_search(&index).is_err()) {
                 continue;
             }
+
             self.context.work.spend(each.variable.len())?;
             variables.insert(each.variable.clone(), item.clone());
+
             let scope = Scope::of(&variables);
             let select = || self.select(&self.tree.select, scope, Object::new());
             match self.passes(each.incase.as_ref(), scope).and_then(|passes| passes.then(select).transpose()) {
@@ -189,6 +202,7 @@ impl Evaluator<'_> {
                 }
             }
         }
+
         match (failure, records.is_empty()) {
             (Some(error), true) => Err(error),
             (Some(error), false) => Ok(Outcome::Partial(records, error)),
@@ -203,9 +217,11 @@ impl Evaluator<'_> {
             ([Item::Star], Some((element, _))) => return self.charged(element.clone()),
             _ => self.extend(items, scope, &mut outputs)?,
         }
+
         if self.tree.is_basic {
             restrict_to_basic(&self.tree.select, &mut outputs);
         }
+
         Ok(outputs.into())
     }
 
@@ -224,6 +240,7 @@ impl Evaluator<'_> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -283,6 +300,7 @@ impl Evaluator<'_> {
                 false => Ok(Value::Undefined),
             }
         };
+
         match self.value(&node.children[0], scope)? {
             Value::Array(items) => {
                 let rows = items.iter().map(row).filter(|row| !matches!(row, Ok(Value::Undefined)));
@@ -303,6 +321,7 @@ fn restrict_to_basic(select: &[Item], outputs: &mut Object) {
         });
         last == Some(true)
     };
+
     let mut has_binary = false;
     for (name, value) in outputs.iter_mut() {
         match value {
@@ -312,6 +331,7 @@ fn restrict_to_basic(select: &[Item], outputs: &mut Object) {
             _ => {}
         }
     }
+
     if has_binary {
         outputs.insert("payload_encoding".to_owned(), "base64".into());
     }

@@ -15,11 +15,13 @@ impl Evaluator<'_> {
             let value = self.basic_name(path, scope);
             return self.context.work.read(&value).map(|()| value);
         }
+
         let name = first_key(path);
         let rest = &path[1..];
         let context = &self.context;
         let cost = |segment: &Segment| if let Segment::Key(key) = segment { key.len() + 1 } else { STEP_COST };
         context.work.spend(path.iter().map(cost).sum())?;
+
         let output = scope.outputs.get(name).filter(|_| self.tree.names.aliases.contains_key(name));
         for defined in output.into_iter().chain(scope.variables.get(name)) {
             let value = context.follow(defined, rest)?;
@@ -28,6 +30,7 @@ impl Evaluator<'_> {
                 return Ok(value);
             }
         }
+
         let value = match (self.tree.dialect, scope.element) {
             (_, Some((element, alias))) => return Ok(element.at(if alias == Some(name) { rest } else { path })),
             (Dialect::Aws, None) => return Ok(aws::document(context.input)?.at(path)),
@@ -37,6 +40,7 @@ impl Evaluator<'_> {
             (Dialect::Emqx, None) => context.follow(&emqx::read(context.input, name, context.rule), rest)?,
             (Dialect::Rollcall, None) => native::read(context.input, path, self.tree.names.topic_is_filter),
         };
+
         context.work.read(&value).map(|()| value)
     }
 
@@ -55,6 +59,7 @@ impl Evaluator<'_> {
             Value::Bytes(_) => Value::Null,
             value => value,
         };
+
         read(path).or_else(|| match self.tree.names.aliases.get(first_key(path)).filter(|_| self.is_where) {
             Some(Some(target)) => read(&[target, &path[1..]].concat()),
             Some(None) if path.len() == 1 => scope.outputs.get(first_key(path)).cloned().into(),

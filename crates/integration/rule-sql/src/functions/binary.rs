@@ -91,6 +91,7 @@ fn base64(call: &Call<'_>) -> Evaluated<GeneralPurpose> {
             _ => return Err(call.wrong(index, "'base64', 'urlsafe' or 'no_padding'")),
         }
     }
+
     Ok(GeneralPurpose::new(alphabet, config))
 }
 
@@ -108,13 +109,16 @@ fn hash<D: Digest>(call: &Call<'_>) -> Evaluated<Value> {
 fn gunzip(call: &Call<'_>) -> Evaluated<Value> {
     let input = call.bytes(0)?;
     call.context.work.spend(COMPRESSOR_COST + input.len() * COMPRESSED_BYTE_COST)?;
+
     let mut rest: &[u8] = &input;
     let mut bytes = read_all(call, bufread::GzDecoder::new(&mut rest))?;
+
     // Like `gzip -d`, this ignores padding with null bytes.
     while rest.iter().any(|byte| *byte != 0) {
         call.context.work.spend(GZIP_MEMBER_COST)?;
         bytes.extend(read_all(call, bufread::GzDecoder::new(&mut rest))?);
     }
+
     Ok(Value::binary(&bytes))
 }
 
@@ -138,22 +142,27 @@ fn subbits(call: &Call<'_>) -> Evaluated<Value> {
     let kind = call.option(3)?;
     let is_signed = call.option(4)? == "signed";
     let is_little = call.option(5)? == "little";
+
     if start >= bytes.len() * 8 {
         return Ok(Value::Undefined);
     }
+
     let length = wanted.min(bytes.len() * 8 - start);
     call.context.work.spend(length)?;
+
     // Each byte of the field with its number of bits, which only in the last can be below 8.
     let groups = (start..start + length).step_by(8).map(|first| {
         let bits = first..(first + 8).min(start + length);
         (bits.len(), bits.fold(0_u8, |byte, bit| byte << 1 | bytes[bit / 8] >> (7 - bit % 8) & 1))
     });
+
     match kind {
         "bits" if length % 8 == 0 => return Ok(Value::binary(&groups.map(|(_, byte)| byte).collect::<Vec<_>>())),
         "bits" => return Err(invalid("'bits' is supported only for whole bytes")),
         _ if length > INTEGER_BITS_MAX => return Err(invalid(format!("a number has at most {INTEGER_BITS_MAX} bits"))),
         _ => {}
     }
+
     let append = |field: i128, (bits, byte): (usize, u8)| field << bits | i128::from(byte);
     let field = if is_little { groups.rev().fold(0, append) } else { groups.fold(0, append) };
     match (kind, length) {

@@ -81,5 +81,6 @@ fn enrich_array(call: &Call<'_>) -> Evaluated<Value> {
         call.context.work.copy(call.value(1))?;
         Ok(own.iter().chain(added.iter()).map(|(key, value)| (key.clone(), value.clone())).collect::<Object>())
     };
+
     call.array(2)?.iter().map(enrich).collect::<Evaluated<Vec<_>>>().map(Value::array)
 }

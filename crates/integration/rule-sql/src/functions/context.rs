@@ -83,6 +83,7 @@ impl<'a> Context<'a> {
             *slot = value;
             return Ok(());
         };
+
         let container = self.container(&std::mem::take(slot))?;
         self.work.copy(&container)?;
         *slot = match (first, container) {
@@ -105,6 +106,7 @@ impl<'a> Context<'a> {
                 Value::array([item].into_iter().chain(others.iter().cloned()))
             }
         };
+
         Ok(())
     }
 }

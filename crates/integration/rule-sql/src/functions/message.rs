@@ -61,6 +61,7 @@ fn mqtt_property(call: &Call<'_>) -> Evaluated<Value> {
         }
         _ => return Err(call.wrong(0, "the name of an MQTT 5 property")),
     };
+
     call.context.work.read(&value).map(|()| value)
 }
 
@@ -73,6 +74,7 @@ fn user_properties(call: &Call<'_>) -> Evaluated<Value> {
     } else {
         all.map(|(key, value)| Value::object([(key.as_str(), value.as_str().into())])).collect()
     };
+
     Ok((!found.is_empty()).then(|| Value::array(found)).into())
 }
 

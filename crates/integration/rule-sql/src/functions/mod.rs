@@ -92,6 +92,7 @@ pub(crate) fn find(written: &str, dialect: Dialect) -> Result<&'static Function,
         ("log", Dialect::Rollcall) => return Err("log() has base e in EMQX and 10 in AWS; use ln() or log10()".into()),
         (name, _) => SYNONYMS.into_iter().find(|(other, _)| *other == name).map_or(name, |(_, name)| name),
     };
+
     TABLES.into_iter().flatten().find(|function| function.name == name).ok_or_else(|| {
         let known = UNSUPPORTED.into_iter().find(|(prefixes, _)| prefixes.split(' ').any(|one| name.starts_with(one)));
         let reason = known.map(|(_, reason)| format!(": {reason}")).unwrap_or_default();
@@ -160,6 +161,7 @@ impl Function {
                 context.work.copy(argument)?;
             }
         }
+
         (self.run)(&Call { name: self.name, context, prepared, arguments })
     }
 }
@@ -181,6 +183,7 @@ mod tests {
         let client_id = ClientId::new("c").unwrap();
         let record = Record { id, client_id, username: "".into(), address: "".into(), message };
         let input = Input::new(&record);
+
         let floats = Value::array(vec![Value::Float(1e308); 50]);
         let values = ["a".into(), "a,".repeat(100).into(), Value::Integer(50_000), floats];
         let used = |work: &Work| Work::new().remaining() - work.remaining();
@@ -192,6 +195,7 @@ mod tests {
                     let context = Context::new(&input, "", Dialect::Emqx, 0);
                     let size = Work::new();
                     let result = function.call(&context, &Prepared::Nothing, &arguments).unwrap_or_default();
+
                     // An argument that is returned is shared, not made.
                     size.copy(if arguments.contains(&result) { &Value::Null } else { &result }).unwrap();
                     assert!(used(&size) <= 8 * used(&context.work), "{}({arguments:?})", function.name);

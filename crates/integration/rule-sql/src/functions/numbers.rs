@@ -75,11 +75,13 @@ fn shorten(call: &Call<'_>, rounds: bool) -> Evaluated<Value> {
     let Some((digits, exponent)) = decimal(number).filter(|(_, exponent)| -exponent > decimals) else {
         return Ok(number.into());
     };
+
     let divisor = 10_i128.saturating_pow((exponent + decimals).unsigned_abs());
     let kept = digits.saturating_add(if rounds { digits.signum() * (divisor / 2) } else { 0 }) / divisor;
     if decimals < 0 {
         return Ok(kept.checked_mul(10_i128.pow(decimals.unsigned_abs())).into());
     }
+
     Ok(Number::parse(&format!("{kept}e-{decimals}")).into())
 }
 

@@ -43,6 +43,7 @@ fn repeated_atoms(pattern: &str) -> Option<Regex> {
     if UNKNOWN_SYNTAX.iter().any(|syntax| pattern.replace("(?:", "(").contains(syntax)) {
         return None;
     }
+
     let mut repeated = vec![r"[^\s\S]"];
     for groups in ATOM.as_ref()?.captures_iter(pattern) {
         match (groups.get(1)?.as_str(), groups.get(2)) {
@@ -50,5 +51,6 @@ fn repeated_atoms(pattern: &str) -> Option<Regex> {
             (atom, repetition) => repeated.extend(repetition.map(|_| atom)),
         }
     }
+
     Regex::new(&repeated.join("|")).ok()
 }

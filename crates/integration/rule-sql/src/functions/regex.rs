@@ -49,6 +49,7 @@ impl Pattern {
                 Err(error) => problem = error.to_string(),
             }
         }
+
         Err(format!("the regular expression cannot be used: {problem}"))
     }
 
@@ -82,6 +83,7 @@ impl Pattern {
                 _ => {}
             }
         }
+
         None
     }
 
@@ -89,8 +91,10 @@ impl Pattern {
         if let Prepared::Regex(pattern) = call.prepared {
             return Ok(Cow::Borrowed(pattern));
         }
+
         let text = call.text(1)?;
         call.context.work.spend_each(text.len(), SIZE_PER_COST * SIZE_LIMITS.len())?;
+
         let pattern = Pattern::compile(&text).or_else(|problem| {
             call.context.work.spend(SIZE_LIMITS.iter().sum())?;
             Err(RuleError::Failed(problem))
@@ -131,6 +135,7 @@ type Reference = fn(&str) -> Option<(usize, &str)>;
 fn replace(call: &Call<'_>, reference: Reference) -> Evaluated<Value> {
     let text = call.text(0)?;
     let pattern = Pattern::of(call)?;
+
     let replacement = call.text(2)?;
     let mut result = String::new();
     let mut end = 0;
@@ -142,6 +147,7 @@ fn replace(call: &Call<'_>, reference: Reference) -> Evaluated<Value> {
             call,
             pattern.read_ahead.get_or_init(|| ReadAhead::of(pattern.regex.as_str())).bytes(&text[end..]),
         )?;
+
         call.context.work.spend(replacement.len())?;
         let mut rest = &*replacement;
         while !rest.is_empty() {
@@ -153,10 +159,12 @@ fn replace(call: &Call<'_>, reference: Reference) -> Evaluated<Value> {
                     literal.split_at(literal.ceil_char_boundary(1))
                 }
             };
+
             call.context.work.spend(part.len())?;
             result += part;
         }
     }
+
     Ok((result + &text[end..]).into())
 }
 

@@ -19,6 +19,7 @@ pub(super) fn sprintf(call: &Call<'_>, values: &[Value]) -> Evaluated<Value> {
     let format = call.text(0)?;
     let mut values = values.iter();
     let mut text = String::new();
+
     let mismatch = || invalid("the number of arguments does not match the format");
     let mut rest = &*format;
     while let Some((before, after)) = rest.split_once('~') {
@@ -29,10 +30,12 @@ pub(super) fn sprintf(call: &Call<'_>, values: &[Value]) -> Evaluated<Value> {
             'n' => "\n".to_owned(),
             _ => render(&control, values.next().ok_or_else(mismatch)?)?,
         };
+
         let length = field.chars().count();
         let width = control.width.map_or(length, usize::from);
         call.context.work.spend_each(width.max(length), STEP_COST)?;
         text += before;
+
         match width.checked_sub(length).map(|count| control.filler.to_string().repeat(count)) {
             Some(padding) if control.is_left_aligned => text.extend([field, padding]),
             Some(padding) => text.extend([padding, field]),
@@ -40,6 +43,7 @@ pub(super) fn sprintf(call: &Call<'_>, values: &[Value]) -> Evaluated<Value> {
             None => text += &"*".repeat(width),
         }
     }
+
     if values.next().is_some() { Err(mismatch()) } else { Ok((text + rest).into()) }
 }
 
@@ -58,16 +62,19 @@ fn parse_control(rest: &mut &str) -> Option<Control> {
     fn accept(rest: &mut &str, wanted: impl Fn(&char) -> bool) -> Option<char> {
         rest.chars().next().filter(wanted).inspect(|next| *rest = &rest[next.len_utf8()..])
     }
+
     fn number<T: std::str::FromStr>(rest: &mut &str) -> Option<Option<T>> {
         let digits: String = std::iter::from_fn(|| accept(rest, char::is_ascii_digit)).collect();
         if digits.is_empty() { Some(None) } else { digits.parse().ok().map(Some) }
     }
+
     let skip = |rest: &mut &str, symbol: char| accept(rest, |next| *next == symbol).is_some();
     let is_left_aligned = skip(rest, '-');
     let width = number(rest)?;
     let precision = if skip(rest, '.') { number(rest)? } else { None };
     let filler = if skip(rest, '.') { accept(rest, |_| true)? } else { ' ' };
     skip(rest, 't');
+
     let letter = accept(rest, |_| true)?;
     // The width of `~p` is a line length.
     Some(Control { is_left_aligned, width: width.filter(|_| letter != 'p'), precision, filler, letter })

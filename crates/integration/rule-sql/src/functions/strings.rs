@@ -138,6 +138,7 @@ fn concat(call: &Call<'_>) -> Evaluated<Value> {
         }
         (all, _) => all,
     };
+
     join(call, parts.iter().map(|part| part.to_text(call.dialect())), "")
 }
 
@@ -158,5 +159,6 @@ fn unescape(mut rest: &str) -> Option<String> {
             rest = &escape[1..];
         }
     }
+
     Some(text + rest)
 }

@@ -51,6 +51,7 @@ pub(super) fn check(function: &str, literals: &[Option<&str>]) -> Evaluated<()> 
         ("format_date" | "date_to_unix_ts", [_, zone, format, ..]) => (format.map(Format::emqx), *zone),
         _ => return Ok(()),
     };
+
     match zone {
         Some(name) if parse_zone(name).is_none() => Err(invalid(format!("the time zone '{name}' is unknown"))),
         _ => format.transpose().map(drop),

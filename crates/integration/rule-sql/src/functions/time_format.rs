@@ -62,6 +62,7 @@ impl Format {
             parts.extend(before.chars().map(Part::Literal).chain([Part::Field(letter, count)]));
             text = &after[name.len()..];
         }
+
         parts.extend(text.chars().map(Part::Literal));
         Ok(Format { parts, is_lenient: true })
     }
@@ -89,13 +90,16 @@ impl Format {
                 is_quoted = !is_quoted;
                 continue;
             }
+
             let is_field = !is_quoted && next.is_ascii_alphabetic();
             let count = 1 + std::iter::from_fn(|| characters.next_if(|one| is_field && *one == next)).count();
             if count > FIELD_WIDTH_MAX || !(is_quoted || is_supported(next, count)) {
                 return Err(unsupported(&next.to_string().repeat(count.min(FIELD_WIDTH_MAX))));
             }
+
             parts.push(if is_field { Part::Field(next, count) } else { Part::Literal(next) });
         }
+
         Ok(Format { parts, is_lenient: false })
     }
 
@@ -108,6 +112,7 @@ impl Format {
             let all = [seconds / 3_600, seconds / 60 % 60, seconds % 60].map(|field| format!("{field:02}"));
             format!("{sign}{}", all[..fields].join(separator))
         };
+
         let print = |part: &Part| match *part {
             Part::Literal(literal) => literal.to_string(),
             Part::Field('z', _) if info.abbreviation().starts_with(char::is_alphabetic) => {
@@ -119,6 +124,7 @@ impl Format {
             Part::Field(':', _) => offset(":", 3),
             Part::Field(letter, count) => print_field(local, letter, count),
         };
+
         self.parts.iter().map(print).collect()
     }
 
@@ -128,6 +134,7 @@ impl Format {
         let is_read =
             self.parts.iter().all(|part| (self.is_lenient && reader.rest.is_empty()) || reader.part(*part).is_some());
         let Some(zone) = &reader.zone else { return Err(RuleError::Failed("the time zone is unknown".to_owned())) };
+
         let local =
             reader.local().filter(|_| is_read && !text.is_empty() && (self.is_lenient || reader.rest.is_empty()));
         local
@@ -166,6 +173,7 @@ fn print_field(local: DateTime, letter: char, count: usize) -> String {
         'm' => local.minute().into(),
         _ => local.second().into(),
     };
+
     format!("{number:0count$}")
 }
 
@@ -217,6 +225,7 @@ impl<'a> Reader<'a> {
                 self.zone = parse_zone(Some(name).filter(|name| !name.is_empty())?);
             }
         }
+
         Some(())
     }
 
@@ -232,15 +241,18 @@ pub(super) fn parse_zone(text: &str) -> Option<TimeZone> {
     if matches!(text, "" | "Z" | "z" | "local") {
         return Some(TimeZone::UTC);
     }
+
     let offset = text.strip_prefix("UTC").or(text.strip_prefix("GMT")).unwrap_or(text);
     let Some(digits) = offset.strip_prefix(['+', '-']) else {
         return TimeZone::get(text).ok().filter(|zone| !zone.is_unknown());
     };
+
     let mut seconds = None;
     let mut units = [3_600, 60, 1].into_iter();
     for field in digits.split(':').flat_map(|group| group.as_bytes().rchunks(2).rev()) {
         let field: u8 = str::from_utf8(field).ok()?.parse().ok().filter(|field| *field < 60)?;
         *seconds.get_or_insert(0) += i32::from(field) * units.next()?;
     }
+
     Offset::from_seconds(if offset.starts_with('-') { -seconds? } else { seconds? }).ok().map(TimeZone::fixed)
 }

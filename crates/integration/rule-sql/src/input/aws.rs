@@ -45,6 +45,7 @@ fn lifecycle_event(input: &Input<'_>, event: Event) -> Value {
         Value::Integer(epoch) => format!("{}:{epoch}", input.record.client_id.as_str()).into(),
         _ => Value::Undefined,
     };
+
     let mut fields = vec![
         ("clientId", field("clientid")),
         ("timestamp", field("timestamp")),
@@ -52,6 +53,7 @@ fn lifecycle_event(input: &Input<'_>, event: Event) -> Value {
         ("sessionIdentifier", session),
         ("principalIdentifier", field("username")),
     ];
+
     match event {
         Event::Connected => fields.extend([("versionNumber", field("epoch")), ("ipAddress", field("peerhost"))]),
         Event::Disconnected => {
@@ -65,5 +67,6 @@ fn lifecycle_event(input: &Input<'_>, event: Event) -> Value {
         }
         Event::Subscribed | Event::Unsubscribed => fields.push(("topics", Value::array([field("topic")]))),
     }
+
     Value::object(fields)
 }

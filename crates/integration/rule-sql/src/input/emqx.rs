@@ -29,6 +29,7 @@ pub(crate) fn fields(event: Option<Event>) -> impl Iterator<Item = &'static str>
         Some(Event::Subscribed) => &["peerhost", "topic", "qos", "sub_props"],
         Some(Event::Unsubscribed) => &["peerhost", "topic", "qos", "unsub_props"],
     };
+
     own.iter().chain(COMMON).copied()
 }
 
@@ -94,6 +95,7 @@ fn publish_properties(input: &Input<'_>) -> Value {
         ("Response-Topic", properties.response_topic.as_deref().into()),
         ("Correlation-Data", properties.correlation_data.as_deref().map(Value::binary).into()),
     ];
+
     with_user_properties(&others, &user.collect::<Vec<_>>())
 }
 

@@ -61,18 +61,22 @@ impl<'a> Cursor<'a> {
     pub(super) fn take(&mut self, bytes: usize) -> &'a str {
         let (token, mut rest) = self.rest().split_at(bytes);
         self.end = self.at + bytes;
+
         loop {
             rest = rest.trim_start();
+
             // EMQX's manual also writes comments with `##`.
             let line = rest
                 .strip_prefix("--")
                 .or(rest.strip_prefix("##"))
                 .map(|text| text.split_once('\n').unwrap_or_default().1);
+
             let block = || Some(rest.strip_prefix("/*")?.split_once("*/")?.1);
             let Some(after) = line.or_else(block).or_else(|| rest.strip_prefix('\u{FEFF}')) else { break };
             rest = after;
             self.is_extended = true;
         }
+
         self.at = self.text.len() - rest.len();
         token
     }
@@ -125,15 +129,18 @@ impl<'a> Cursor<'a> {
         if let Some(construct) = UNSUPPORTED.into_iter().find(is_next) {
             return self.error(self.at, format!("{construct} is not supported: a rule reads one message at a time"));
         }
+
         if let Some((_, advice)) = MISTAKES.into_iter().find(|(symbol, _)| self.rest().starts_with(symbol)) {
             return self.error(self.at, advice);
         }
+
         let problem = match (self.rest().chars().next(), self.peek_name()) {
             (None, _) => format!("expected {wanted}"),
             (Some('‘' | '’' | '“' | '”'), _) => "use straight quotes".to_owned(),
             (Some(found), "") => format!("expected {wanted}, not {found:?}"),
             (_, found) => format!("expected {wanted}, not {found}"),
         };
+
         self.error(self.at, problem)
     }
 
@@ -166,6 +173,7 @@ impl<'a> Cursor<'a> {
                 self.take(offset + 1);
                 return Ok(content);
             }
+
             let is_escape = next == '\\' && self.dialect == Dialect::Aws;
             content.push(match characters.next_if(|(_, after)| is_escape && "\\'\"nrt".contains(*after)) {
                 Some((_, 'n')) => '\n',
@@ -175,6 +183,7 @@ impl<'a> Cursor<'a> {
                 None => next,
             });
         }
+
         Err(self.error(self.at, "the string or name has no closing quote"))
     }
 
@@ -194,6 +203,7 @@ impl<'a> Cursor<'a> {
     pub(super) fn number(&mut self) -> Parsed<Number> {
         let start = self.at;
         let mut previous = ' ';
+
         // Letters are taken too, so that `10s` is an error and not two tokens.
         let length = self.rest().find(|next: char| {
             let after_exponent = matches!(std::mem::replace(&mut previous, next), 'e' | 'E');
@@ -202,6 +212,7 @@ impl<'a> Cursor<'a> {
         let digits = self.take(length.unwrap_or(self.rest().len()));
         let hex = digits.strip_prefix("0x").and_then(|hex| i128::from_str_radix(hex, 16).ok());
         self.is_extended |= hex.is_some();
+
         let number = hex.map(Number::Integer).or_else(|| Number::parse(digits));
         number.ok_or_else(|| self.error(start, format!("invalid number {digits}")))
     }

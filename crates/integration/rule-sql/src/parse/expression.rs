@@ -35,11 +35,13 @@ impl Cursor<'_> {
         if self.word("NOT") {
             return Ok(Node::new(at, Kind::Not, vec![self.nested(Self::negation)?]));
         }
+
         let value = self.sum()?;
         let predicate = self.predicate(value)?;
         if self.clone().comparison().is_some() {
             return Err(self.error(self.at, "comparisons cannot be chained; use AND or BETWEEN"));
         }
+
         Ok(predicate)
     }
 
@@ -55,10 +57,12 @@ impl Cursor<'_> {
             children.push(self.sum()?);
             return self.call_of(at, "topic_matches", children);
         }
+
         if let Some(comparison) = self.comparison() {
             children.push(self.sum()?);
             return Ok(Node::new(at, Kind::Compare(comparison), children));
         }
+
         let is_null_test = self.word("IS");
         let is_negated = self.word("NOT");
         let kind = if is_null_test {
@@ -80,6 +84,7 @@ impl Cursor<'_> {
         } else {
             return Ok(children.remove(0));
         };
+
         let predicate = Node::new(at, kind, children);
         Ok(if is_negated { Node::new(at, Kind::Not, vec![predicate]) } else { predicate })
     }
@@ -121,6 +126,7 @@ impl Cursor<'_> {
             operators.push(*operator);
             terms.push(term(self)?);
         }
+
         Ok(joined(at, Kind::Arithmetic(operators), terms))
     }
 
@@ -131,9 +137,11 @@ impl Cursor<'_> {
             let operand = self.operand()?;
             return self.accesses(operand);
         }
+
         if self.is_number() {
             return self.number().map(|number| Node::literal(at, if is_negative { number.negated() } else { number }));
         }
+
         self.is_extended = true;
         let operand = self.nested(Self::signed)?;
         Ok(match is_negative {
@@ -151,6 +159,7 @@ impl Cursor<'_> {
             }
             list.push(self.nested(Self::expression)?);
         }
+
         Ok(list)
     }
 }

@@ -19,9 +19,11 @@ pub(crate) fn parse(text: &str, named: Option<Dialect>) -> Result<Tree, SyntaxEr
     if text.len() > STATEMENT_BYTES_MAX {
         return Err(cursor.error(STATEMENT_BYTES_MAX, format!("the text is longer than {STATEMENT_BYTES_MAX} bytes")));
     }
+
     if let Some(at) = text.find('\0') {
         return Err(cursor.error(at, "the null character U+0000 is not allowed"));
     }
+
     let mut bindings = cursor.variables()?;
     let (for_each, select) = if cursor.dialect != Dialect::Aws && cursor.word("FOREACH") {
         cursor.for_each(&mut bindings).map(|(each, select)| (Some(each), select))?
@@ -30,13 +32,16 @@ pub(crate) fn parse(text: &str, named: Option<Dialect>) -> Result<Tree, SyntaxEr
     } else {
         return Err(cursor.expected("SELECT"));
     };
+
     let from = cursor.sources()?;
     let condition = cursor.condition("WHERE")?;
     cursor.is_extended |= cursor.symbol(";");
+
     if !cursor.rest().is_empty() {
         let wanted = if condition.is_some() { "an operator" } else { "a comma, WHERE" };
         return Err(cursor.expected(&format!("{wanted} or the end of the statement")));
     }
+
     let is_basic = named.is_none() && !cursor.is_extended && text.len() <= TEXT_BYTES_MAX;
     let dialect = cursor.dialect;
     let names = ResolvedNames::default();
@@ -56,22 +61,26 @@ impl Cursor<'_> {
             if !self.rest().starts_with('@') {
                 return Err(self.expected("a variable such as @name"));
             }
+
             let target = vec![Segment::Key(self.key()?.into())];
             self.expect("=")?;
             variables.push(Item::Output { target, node: self.expression()?, naming: Naming::Alias });
             self.symbol(";");
         }
+
         Ok(variables)
     }
 
     fn for_each(&mut self, bindings: &mut Select) -> Parsed<(ForEach, Select)> {
         self.is_extended = true;
         *bindings = self.select()?;
+
         let (array, variable) = match bindings.pop() {
             Some(Item::Output { node, naming: Naming::Field | Naming::SourceText, .. }) => (node, "item".to_owned()),
             Some(Item::Output { node, target, .. }) if target.len() == 1 => (node, first_key(&target).to_owned()),
             _ => return Err(self.error(self.end, "FOREACH must end with an array, or an array AS a name without dots")),
         };
+
         let select = if self.word("DO") { self.select()? } else { vec![Item::Star] };
         Ok((ForEach { array, variable, incase: self.condition("INCASE")? }, select))
     }
@@ -85,6 +94,7 @@ impl Cursor<'_> {
         {
             return false;
         }
+
         !ahead.peek_name().is_empty()
             || ahead.rest().starts_with(['{', '(', '\'', '"', '`'])
             || (ahead.rest().starts_with('[') && ahead.at != ahead.end)
@@ -95,15 +105,19 @@ impl Cursor<'_> {
         if self.is_modifier("DISTINCT") {
             return Err(self.error(self.at, "DISTINCT is not supported: a rule reads one message at a time"));
         }
+
         if self.dialect != Dialect::Emqx && self.is_modifier("VALUE") && self.word("VALUE") {
             self.is_extended = true;
             return Ok(vec![Item::Value(self.expression()?)]);
         }
+
         let mut items = vec![self.item()?];
+
         // AWS's tutorial has a comma before `FROM`.
         while self.symbol(",") && !(self.dialect == Dialect::Aws && self.is_word("FROM")) {
             items.push(self.item()?);
         }
+
         Ok(items)
     }
 
@@ -111,11 +125,13 @@ impl Cursor<'_> {
         if self.dialect != Dialect::Aws && self.symbol("*") {
             return Ok(Item::Star);
         }
+
         let at = self.at;
         let node = self.expression()?;
         let source = &self.text[at..self.end];
         let is_spread = self.symbol(".*");
         self.is_extended |= is_spread;
+
         let (target, naming) = match (self.alias()?, &node.kind) {
             (Some(alias), _) => (alias, Naming::Alias),
             (None, Kind::Document) => return Ok(Item::Star),
@@ -125,9 +141,11 @@ impl Cursor<'_> {
                 None => (vec![Segment::Key(source.into())], Naming::SourceText),
             },
         };
+
         if target.len() > DEPTH_MAX {
             return Err(self.error(at, format!("the output is nested more than {DEPTH_MAX} levels deep")));
         }
+
         Ok(Item::Output { target, node, naming })
     }
 
@@ -137,15 +155,18 @@ impl Cursor<'_> {
         if !((omits_as && is_name(self)) || self.word("AS")) {
             return Ok(None);
         }
+
         if !is_name(self) {
             return Err(self.expected("a name after AS"));
         }
+
         let at = self.at;
         let path = self.path()?;
         self.is_extended |= path.len() > 1;
         if self.dialect != Dialect::Emqx && path.iter().any(|segment| matches!(segment, Segment::Index(_))) {
             return Err(self.error(at, "an alias cannot have an index; use an array literal"));
         }
+
         Ok(Some(path))
     }
 
@@ -154,9 +175,11 @@ impl Cursor<'_> {
         if self.dialect == Dialect::Aws && (self.rest().is_empty() || self.is_word("WHERE")) {
             return Ok(sources);
         }
+
         if !self.clause("FROM") {
             return Err(self.expected("AS, a comma or FROM"));
         }
+
         while sources.is_empty() || self.symbol(",") {
             let at = self.at;
             let is_double_quoted = self.rest().starts_with('"');
@@ -173,6 +196,7 @@ impl Cursor<'_> {
             };
             sources.push(Source { at, filter, is_double_quoted });
         }
+
         Ok(sources)
     }
 
@@ -180,12 +204,15 @@ impl Cursor<'_> {
         if !self.clause(word) {
             return Ok(None);
         }
+
         let at = self.at;
         let condition = self.expression()?;
+
         // Usually a condition that was quoted twice. It would silently match nothing.
         if matches!(condition.as_literal(), Some(Value::Text(_) | Value::Integer(_) | Value::Float(_))) {
             return Err(self.error(at, "expected a condition, not only a string or a number"));
         }
+
         Ok(Some(condition))
     }
 
@@ -196,6 +223,7 @@ impl Cursor<'_> {
         if source.as_literal().is_some() {
             return Err(self.error(source.at, "a nested query cannot read a topic; name an array of the message"));
         }
+
         let alias = if self.word("AS") { Some(self.key()?) } else { None };
         let children = [source].into_iter().chain(self.condition("WHERE")?).collect();
         Ok(Node::new(at, Kind::Query { select, alias }, children))

@@ -23,27 +23,34 @@ impl Cursor<'_> {
         if let Some(value) = self.literal()? {
             return Ok(Node::literal(at, value));
         }
+
         if self.word("CASE") {
             return self.nested(Self::case);
         }
+
         if self.symbol("(") {
             let parse = if is_aws && self.word("SELECT") { Self::nested_query } else { Self::expression };
             let inner = self.nested(parse)?;
             return self.expect(")").map(|()| inner);
         }
+
         if is_aws && self.symbol("*") {
             return Ok(Node::new(at, Kind::Document, Vec::new()));
         }
+
         if self.rest().starts_with(['[', '{']) {
             self.is_extended = true;
             return self.collection();
         }
+
         if self.is_reserved() {
             return Err(self.expected("a value (quote a name that is a keyword)"));
         }
+
         if self.peek_name().is_empty() && !self.is_quoted() {
             return Err(self.expected("a value"));
         }
+
         match (self.path()?, self.rest().starts_with('(')) {
             (path, false) => Ok(Node::new(at, Kind::Name(path), Vec::new())),
             (_, true) => self.call(at, self.text[at..self.end].trim_matches(['"', '`'])),
@@ -75,10 +82,13 @@ impl Cursor<'_> {
         if let Some(range) = self.range() {
             return Ok(range);
         }
+
         if self.symbol("[") {
             return Ok(Node::new(at, Kind::Array, self.list("]")?));
         }
+
         self.expect("{")?;
+
         let mut keys = Vec::new();
         let mut values = Vec::new();
         while !self.symbol("}") {
@@ -89,6 +99,7 @@ impl Cursor<'_> {
                 return Err(self.expected("a comma or }"));
             }
         }
+
         Ok(Node::new(at, Kind::Object(keys), values))
     }
 
@@ -120,6 +131,7 @@ impl Cursor<'_> {
             } else {
                 return Ok(path);
             }
+
             self.is_extended |= is_spaced;
         }
     }
@@ -141,6 +153,7 @@ impl Cursor<'_> {
             } else {
                 return Ok(joined(at, Kind::Access, steps));
             }
+
             self.is_extended = true;
         }
     }
@@ -150,6 +163,7 @@ impl Cursor<'_> {
         if lower == "exists" && self.dialect == Dialect::Aws {
             return Ok(Node::new(at, Kind::Exists, vec![self.nested(Self::operand)?]));
         }
+
         self.expect("(")?;
         match lower.as_str() {
             "cast" => self.cast(at),
@@ -161,6 +175,7 @@ impl Cursor<'_> {
                 } else if arguments.len() < 2 && lower != "get_or_default" {
                     return Err(self.error(at, format!("{name} takes at least two arguments")));
                 }
+
                 Ok(Node::new(at, Kind::Coalesce, arguments))
             }
             _ => {
@@ -195,15 +210,18 @@ impl Cursor<'_> {
         let has_operand = !self.is_word("WHEN");
         let mut children = Vec::new();
         let mut results = Vec::new();
+
         if has_operand {
             children.push(self.expression()?);
         }
+
         while results.is_empty() || self.is_word("WHEN") {
             self.expect("WHEN")?;
             children.push(self.expression()?);
             self.expect("THEN")?;
             results.push(self.expression()?);
         }
+
         children.extend(results);
         children.push(if self.word("ELSE") { self.expression()? } else { Node::literal(at, Value::Undefined) });
         self.expect("END")?;

@@ -15,6 +15,7 @@ fn check(file: &str) {
             message = fields.splitn(3, ' ').collect();
             continue;
         }
+
         let (source, expected) = line.split_once(" ==> ").unwrap();
         let is_statement = ["SELECT", "FOREACH", "SET"].iter().any(|word| source.starts_with(word));
         let sql = if is_statement { source.to_owned() } else { format!("SELECT {source} AS v FROM '#'") };
@@ -22,6 +23,7 @@ fn check(file: &str) {
             true => warnings(message[0], &sql),
             false => result(message[0], &sql, message[1], &payload(message[2])),
         };
+
         let is_right = match expected.strip_prefix("~ ").or(expected.strip_prefix("warns ")) {
             Some(part) => found.contains(part),
             None if is_statement => found == expected,

@@ -75,9 +75,11 @@ fn nesting_is_limited_and_chains_are_not() {
         let [deepest, deeper] = [32, 33].map(|depth| run(format!("{}a{}", open.repeat(depth), close.repeat(depth))));
         assert!(deepest.starts_with('{') && deeper.contains("nested more than 32"), "{open}: {deepest} {deeper}");
     }
+
     for open in ["(", "{", "-", "\"\\(", "if ", "1+", ".a", "def f:"] {
         assert!(run(format!("jq('{}', a)", open.repeat(2_000))).contains("nested too deeply"), "{open}");
     }
+
     assert_eq!(run(["1"; 8_000].join("+")), r#"{"v":8000}"#);
     assert!(run(["1"; 9_000].join("+")).contains("longer than"));
 }

@@ -17,6 +17,7 @@ fn result(dialect: &str, sql: &str, topic: &str, payload: &[u8]) -> String {
     let properties = MessageProperties { user: vec![("site".into(), "lab".into())], ..Default::default() };
     let message =
         Message { topic: topic.into(), payload: payload.into(), qos: QoS::AtLeastOnce, retain: false, properties };
+
     let id = MessageId::new(1_700_000_000_123, 3, 9);
     let client_id = ClientId::new("car").unwrap();
     let record = Record { id, client_id, username: "ann".into(), address: "192.0.2.1".into(), message: message.into() };

@@ -51,9 +51,11 @@ impl Logins {
         if connection.account.origin != AccountOrigin::Service || !connection.session.has_inbox() {
             return;
         }
+
         let Some(expiry_s) = connection.with_session(|session| session.map(|session| session.expiry_s())) else {
             return;
         };
+
         let client_id = &connection.client_id;
         let now = connection.now();
         let expiry = now.plus_ms(u64::from(expiry_s) * 1000);
@@ -61,10 +63,12 @@ impl Logins {
         if offline.by_client.get(client_id).is_some_and(|(epoch, ..)| *epoch > connection.epoch) {
             return;
         }
+
         let login = (connection.epoch, expiry, connection.account.clone());
         if let Some((_, previous, _)) = offline.by_client.insert(client_id.clone(), login) {
             offline.by_expiry.remove(&(previous, client_id.clone()));
         }
+
         offline.by_expiry.insert((expiry, client_id.clone()));
         while (offline.by_expiry.len() > OFFLINE_LOGINS_MAX
             || offline.by_expiry.first().is_some_and(|(at, _)| *at <= now))

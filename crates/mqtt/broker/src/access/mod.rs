@@ -87,6 +87,7 @@ impl AccessEnforcer {
                 tokio::task::yield_now().await;
             }
         }
+
         self.limits.update_subscription_gauge();
     }
 
@@ -104,6 +105,7 @@ impl AccessEnforcer {
                 let denial = Denial::new(RefusedAction::Connect, "not_authorized", None, why.into());
                 self.refusals.record_for(&connection, denial.with_consequence("the connection was closed"));
             }
+
             tokio::task::coop::consume_budget().await;
         }
     }
@@ -117,6 +119,7 @@ impl AccessEnforcer {
             }
             return;
         }
+
         // The rule is compiled without its end, so any time serves.
         let rule = CompiledBlockRules::new([rule]);
         let now = ClusterTime(0);
@@ -128,6 +131,7 @@ impl AccessEnforcer {
                 {
                     self.recheck(&connection);
                 }
+
                 tokio::task::coop::consume_budget().await;
             }
         }
@@ -146,6 +150,7 @@ impl AccessEnforcer {
         let may_connect = |source| {
             self.admission.may_connect(account, Some(client_id.as_str()), source) == ConnectPermission::Allowed
         };
+
         let is_known = self.admission.account_exists(account);
         let requester = Requester::of(connection, &*self.admission);
         if !is_known || !connection.is_allowed_from(may_connect) {
@@ -156,16 +161,20 @@ impl AccessEnforcer {
                 };
                 self.refusals.record_for(connection, denial.with_consequence("the connection was closed"));
             }
+
             if !is_known && connection.session.is_attached_to(connection.number) {
                 self.end_revoked_session(&connection.session, connection.epoch);
             }
+
             return;
         }
+
         self.update_subscriptions(connection);
     }
 
     fn update_subscriptions(&self, connection: &Connection) {
         let requester = Requester::of(connection, &*self.admission);
+
         // A check that overlaps an access change could undo the result of a newer check, so it runs again.
         loop {
             let version = connection.access_version(&*self.admission);

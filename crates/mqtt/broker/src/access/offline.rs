@@ -39,6 +39,7 @@ impl AccessEnforcer {
                 let access_version = self.admission.access_version();
                 let mut leads = false;
                 log.inspect_if_leader(group, &mut |_, _| leads = true);
+
                 let second_pass_at = match passes.get(&group).filter(|passed| passed.access_version == access_version) {
                     _ if !leads => {
                         passes.remove(&group);
@@ -48,10 +49,12 @@ impl AccessEnforcer {
                     Some(passed) if passed.second_pass_at.is_some_and(|at| at <= Instant::now()) => None,
                     Some(_) => continue,
                 };
+
                 if self.recheck_group(&**log, group, &catch_up).await {
                     passes.insert(group, CompletedPass { access_version, second_pass_at });
                 }
             }
+
             self.limits.refresh_offline_subscriptions();
         }
     }
@@ -67,6 +70,7 @@ impl AccessEnforcer {
         if keeps_non_shared && !self.require_read_checks(log, group).await {
             return false;
         }
+
         let changes = |(session, suspended): &(SessionView, Vec<String>)| {
             self.required_changes(session, suspended, keeps_non_shared)
         };
@@ -77,12 +81,15 @@ impl AccessEnforcer {
             let Some((last, _)) = sessions.last() else { return is_done };
             after = Some(last.client_id.clone());
             sessions.retain(|session| !changes(session).is_empty());
+
             // A connected session's own node changes it. That node may die before it does, so this check is repeated.
             is_done &= sessions.iter().all(|(session, _)| session.expires_in_ms.is_some());
             sessions.retain(|(session, _)| session.expires_in_ms.is_some());
+
             if !sessions.is_empty() && !catch_up().await {
                 return false;
             }
+
             let steps: Vec<_> = sessions.iter().flat_map(changes).collect();
             for some in steps.chunks(BATCH_SIZE.into()) {
                 let proposed: Vec<_> = some.iter().map(|step| self.apply_change(log, group, step.clone())).collect();
@@ -94,6 +101,7 @@ impl AccessEnforcer {
                     }
                 }
             }
+
             tokio::task::yield_now().await;
         }
     }
@@ -125,11 +133,13 @@ impl AccessEnforcer {
         keeps_non_shared: bool,
     ) -> Vec<InboxMaintenance> {
         let SessionView { client_id, epoch, username, identity, subscriptions, .. } = session;
+
         // A session whose identity cannot be decoded is checked when its client reconnects.
         let Some(identity) = SessionIdentity::from_bytes(username, identity) else { return Vec::new() };
         if !self.admission.account_exists(&identity.account) {
             return vec![InboxMaintenance::Delete(client_id.clone(), *epoch)];
         }
+
         let mut change = SuspensionChange::default();
         for one in subscriptions.iter().map(Subscription::from) {
             let is_allowed = (keeps_non_shared && split_shared(&one.filter).is_none())
@@ -140,6 +150,7 @@ impl AccessEnforcer {
                 _ => {}
             }
         }
+
         if change.is_empty() {
             Vec::new()
         } else {

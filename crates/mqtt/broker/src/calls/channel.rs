@@ -101,22 +101,27 @@ impl Channel {
             if state.queue_bytes >= QUEUE_BYTES_MAX {
                 return CallOutcome::NotSent(CallFailure::Busy);
             }
+
             state.attempts += 1;
             let id = (call.id, state.attempts);
             state.pending.insert(id, Pending { sent_to: None, outcome });
             state.push(id, CallItem::Start { call: call.clone(), step, deadline_ms: send_by.0 });
             id
         };
+
         let cancellation = Cancellation(self, id);
         self.queued.notify_one();
+
         let mut received = timeout_at(deadline, &mut result).await;
         if received.is_err() {
             let grace_end = self.state.lock().grace_end(id, deadline);
             received = timeout_at(grace_end, &mut result).await;
         }
+
         if let Ok(Ok(outcome)) = received {
             return outcome;
         }
+
         drop(cancellation);
         result.try_recv().unwrap_or(CallOutcome::Unknown(CallFailure::Timeout))
     }
@@ -144,6 +149,7 @@ impl Channel {
         let mut failing_since = None::<Instant>;
         loop {
             self.wait_for_work().await;
+
             let fresh = clock.filter(|one| self.lease.now().since(BootTime(one.sender_ms)) < CLOCK_SAMPLE_AGE_MAX_MS);
             let items = self.state.lock().take_batch(fresh.map(|one| one.incarnation));
             match self.send(fresh, items.clone()).await {
@@ -153,6 +159,7 @@ impl Channel {
                         self.reject_starts(&items);
                         self.fail_pending(|sent_to| serving.is_none() || (sent_to.is_some() && sent_to != serving));
                     }
+
                     let sender_ms = self.lease.now().0;
                     clock = serving.map(|incarnation| ClockSample { incarnation, receiver_ms, sender_ms });
                     failing_since = None;
@@ -194,8 +201,10 @@ impl Channel {
         if !matches!(error, CallError::Unknown(_)) {
             self.reject_starts(&items);
         }
+
         let is_lost = !self.links.live_peers().contains(&self.node);
         self.fail_pending(|sent_to| is_lost || sent_to.is_none());
+
         let mut state = self.state.lock();
         if gives_up {
             state.queue.retain(|(_, item)| item.is_start());
@@ -246,15 +255,18 @@ impl State {
                 self.queue.push_front((id, item));
                 break;
             }
+
             self.queue_bytes -= item.bytes();
             match pending {
                 Some(pending) => pending.sent_to = incarnation,
                 None if item.is_start() => continue,
                 None => {}
             }
+
             bytes += item.bytes();
             items.push((id, item));
         }
+
         items
     }
 }

@@ -48,18 +48,22 @@ impl LocalCalls {
             let reply = timeout_at(deadline, self.registry.reply_listeners.listen(call)).await.ok().flatten();
             return reply.map_or(CallOutcome::Unknown(CallFailure::Timeout), CallOutcome::Answered);
         }
+
         let Some(connection) = self.registry.connection_of(&call.client_id) else {
             return CallOutcome::NotSent(CallFailure::Offline);
         };
+
         let calls = connection.calls.get_or_init(Box::default);
         if step == CallStep::AwaitSubscription {
             let _ = timeout_at(deadline, self.await_subscription(&connection, &calls.changed, &call.message)).await;
             return CallOutcome::NotSent(CallFailure::NotSubscribed);
         }
+
         let delivery = match self.prepare(&connection, call) {
             Ok(delivery) => Delivery { expires_at: Some(send_by), ..delivery },
             Err(failure) => return CallOutcome::NotSent(failure),
         };
+
         self.admission.charge_with_debt(1);
         calls.call(&connection, call.id, delivery, deadline).await
     }
@@ -72,6 +76,7 @@ impl LocalCalls {
             if !connection.may_send() || self.match_subscriptions(connection, message).is_some() {
                 return;
             }
+
             if timeout(delay, changed).await.is_err() {
                 delay *= 2;
             }
@@ -82,11 +87,13 @@ impl LocalCalls {
         if !connection.may_send() {
             return Err(CallFailure::Offline);
         }
+
         let topic = &call.message.topic;
         let reply_topic = call.message.properties.response_topic.as_deref();
         if connection.protocol != Protocol::V5 && needs_mqtt_5(&call.message) {
             return Err(CallFailure::IdNotInTopic);
         }
+
         let Some(delivery) = self.match_subscriptions(connection, &call.message) else {
             connection.record_finding(UndeliveredCause::NotSubscribed, topic);
             return Err(CallFailure::NotSubscribed);
@@ -94,6 +101,7 @@ impl LocalCalls {
         if reply_topic.is_none() && delivery.qos == QoS::AtMostOnce {
             return Err(CallFailure::QosZero);
         }
+
         let is_allowed = connection.passes_read_check(topic, delivery.qos)
             && reply_topic.is_none_or(|reply_topic| self.may_reply(connection, reply_topic));
         if is_allowed { Ok(delivery) } else { Err(CallFailure::DeviceNotAuthorized) }
@@ -111,6 +119,7 @@ impl LocalCalls {
                 connection.record_subscribed(filter);
             }
         }
+
         Some(Delivery { subscription_ids, ..Delivery::new(message.clone(), qos?, connection.now()) })
     }
 

@@ -73,26 +73,31 @@ impl Calls {
         let send_by = self.lease.now().plus_ms(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
         let deadline = Instant::now() + timeout;
         self.authorize(from, call)?;
+
         if !call.is_retry {
             self.admission.charge(1).map_err(CallDenied::Quota)?;
             self.metrics.record_received(&call.message);
         }
+
         // Devices trust the last user property of a name, so a caller must not bypass the rules that set it.
         let message = self.enricher.add_user_properties(&from.client_id, &from.account, &call.message, Some(call.id));
         let call = &DeviceCall { message, ..call.clone() };
         let waits = call.subscribe_wait_ms > 0;
+
         // Only an id can show that a message from a later connection is the reply.
         let outcome = if waits && call.message.properties.correlation_data.is_some() {
             Box::pin(self.send_and_listen(call, send_by, deadline)).await
         } else {
             self.route(call, CallStep::Send, send_by, deadline).await
         };
+
         if waits && outcome == CallOutcome::NotSent(CallFailure::NotSubscribed) {
             // This step sends nothing, so the call stays "not sent" even if the device's node fails meanwhile.
             let until = deadline.min(Instant::now() + Duration::from_millis(call.subscribe_wait_ms));
             let probe = without_payload(call);
             let _ = timeout_at(until, self.route(&probe, CallStep::AwaitSubscription, send_by, until)).await;
         }
+
         Ok(outcome)
     }
 
@@ -105,10 +110,12 @@ impl Calls {
         let account = &*from.account;
         let client_id = from.client_id.as_str();
         let source = from.source;
+
         // No subscription could receive what the device sends point-to-point to another client.
         if uncorrelated_topic(&call.message).and_then(target_client).is_some_and(|target| target != client_id) {
             return Err(CallDenied::ReplyTopic);
         }
+
         let requester = Requester { admission: &*self.admission, account, client_id, source, migrated_to: None };
         let (denied, denial) = if !self.admission.may_publish(account, client_id, &call.message, source) {
             (CallDenied::Topic, requester.publish_denied(&call.message))
@@ -123,10 +130,12 @@ impl Calls {
                 subscription_id: None,
                 condition: None,
             };
+
             (CallDenied::ReplyTopic, requester.subscribe_denied(&subscription))
         } else {
             return Ok(());
         };
+
         let address = SocketAddr::new(source, 0).to_string();
         self.refusals
             .record(DeniedClient { address, client_id: Some(client_id), username: Some(&account.username) }, denial);
@@ -142,11 +151,13 @@ impl Calls {
             if outcome != OFFLINE && outcome != UNAVAILABLE {
                 break;
             }
+
             outcome = match self.locate(&call.client_id, deadline).await {
                 Ok(node) => self.call_at(Some(node), call, step, send_by, deadline).await,
                 Err(failure) => return CallOutcome::NotSent(failure),
             };
         }
+
         outcome
     }
 
@@ -170,6 +181,7 @@ impl Calls {
             sleep(LISTEN_DELAY).await;
             listening.as_mut().await
         };
+
         let outcome = tokio::select! {
             biased;
             outcome = self.route(call, CallStep::Send, send_by, deadline) => outcome,
@@ -180,6 +192,7 @@ impl Calls {
         {
             return timeout_at(deadline, listening).await.unwrap_or(outcome);
         }
+
         outcome
     }
 
@@ -195,6 +208,7 @@ impl Calls {
                     listeners.push(listener.map(move |outcome| (node, outcome)));
                 }
             }
+
             let refresh_at = Instant::now() + LISTEN_REFRESH_INTERVAL;
             while let Ok(Some((node, outcome))) = timeout_at(refresh_at, listeners.next()).await {
                 if matches!(outcome, CallOutcome::Answered(_)) {
@@ -202,6 +216,7 @@ impl Calls {
                 }
                 nodes.remove(&node);
             }
+
             sleep_until(refresh_at).await;
         }
     }

@@ -54,6 +54,7 @@ impl RemoteCalls {
             self.spawn(channel.clone().run());
             channel
         });
+
         Some(channel.clone())
     }
 
@@ -83,6 +84,7 @@ impl RemoteCalls {
                 CallItem::Finish(outcome) => channel.finish(id, outcome),
             }
         }
+
         (serving, self.lease.now().0)
     }
 
@@ -100,6 +102,7 @@ impl RemoteCalls {
         if running.len() >= max {
             return channel.report(id, CallOutcome::NotSent(CallFailure::Busy));
         }
+
         let channel = channel.clone();
         let local = self.local.clone();
         let inbound = self.inbound.clone();

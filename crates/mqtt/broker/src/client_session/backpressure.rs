@@ -183,6 +183,7 @@ impl Backpressure {
         if has_stalled {
             return;
         }
+
         self.pressure = self.pressure.max(session.pressure);
         if self.congestions.len() < AWAITED_SESSIONS_MAX {
             self.congestions.push(session.congestion);
@@ -227,6 +228,7 @@ impl Backpressure {
                 if congestion.relieved.is_cancelled() {
                     continue;
                 }
+
                 // Boxed to keep the future small when it does not have to wait.
                 if Box::pin(timeout_at(deadline, congestion.wait_for_end(self.is_for_events))).await.is_err() {
                     congestion.exclude_pause(&*lease);

@@ -29,17 +29,21 @@ impl DuplicateFilter {
         self.0.take_if(|sent| sent.until <= now);
         let Some(sent) = self.0.as_mut().filter(|_| delivery.group.is_none()) else { return false };
         let Some(id) = delivery.message.properties.trace_id() else { return false };
+
         // The retained store keeps the ids of the message history, and every SUBSCRIBE gets its own copy.
         if delivery.retain && id.time().unix_ms() > 0 {
             return false;
         }
+
         let is_direct = delivery.qos == QoS::AtMostOnce;
         if sent.ids.remove((id, !is_direct)) {
             return true;
         }
+
         if !sent.ids.remove((id, is_direct)) {
             sent.ids.insert((id, is_direct));
         }
+
         false
     }
 }
@@ -57,6 +61,7 @@ mod tests {
             let mut properties = MessageProperties::default();
             let now = BootTime(0);
             properties.set_trace_id(MessageId::new(unix_ms, 0, 1));
+
             let message =
                 Arc::new(Message { topic: "t".into(), payload: Vec::new(), qos: QoS::AtLeastOnce, retain, properties });
             let delivery = |qos| Delivery { retain, ..Delivery::new(message.clone(), qos, now) };

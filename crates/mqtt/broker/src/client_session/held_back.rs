@@ -111,6 +111,7 @@ impl SupersededTopics {
         if !self.is_reading && message.qos > QoS::AtMostOnce {
             return;
         }
+
         if self.topics.len() < TRACKED_TOPICS_MAX {
             self.topics.insert(message.topic.clone(), (message.qos, self.subscribe));
         } else {

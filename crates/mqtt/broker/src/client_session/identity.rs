@@ -66,14 +66,17 @@ impl SessionIdentity {
             certificate: account.certificate.as_deref().cloned(),
             registered_certificate: account.registered_certificate,
         };
+
         let mut bytes = postcard::to_extend(&stored, vec![VERSION]).unwrap_or_default();
         if let Some(time) = account.created_after {
             bytes = postcard::to_extend(&time, bytes).unwrap_or_default();
         }
+
         if let Some(rules) = rules.filter(|rules| rules.falls_through()) {
             bytes.extend_from_slice(FALL_THROUGH_MARKER);
             bytes = postcard::to_extend(rules.subscription_policies(), bytes).unwrap_or_default();
         }
+
         bytes
     }
 
@@ -84,6 +87,7 @@ impl SessionIdentity {
             Ok((time, rest)) => (Some(time), rest),
             Err(_) => (None, rest),
         };
+
         let own_rules = match rest.strip_prefix(FALL_THROUGH_MARKER) {
             Some(encoded) => {
                 let policies: Vec<Policy> = postcard::from_bytes(encoded).ok()?;
@@ -91,6 +95,7 @@ impl SessionIdentity {
             }
             None => stored.own_rules.as_deref().map(CredentialRules::compile).transpose().ok()?,
         };
+
         let account = Account {
             username: username.to_owned(),
             role: stored.role,
@@ -107,6 +112,7 @@ impl SessionIdentity {
             api_token: None,
             login: None,
         };
+
         Some(SessionIdentity { account: Arc::new(account), source: stored.source })
     }
 }
@@ -148,6 +154,7 @@ mod tests {
             qos: vec![1],
             retain: RetainCondition::Both,
         };
+
         let account = Account {
             superuser: true,
             own_rules: Some(Arc::new(CredentialRules::compile(&[policy]).unwrap())),
@@ -155,6 +162,7 @@ mod tests {
             registered_certificate: Some([9; FINGERPRINT_BYTES]),
             ..Account::new("ada", Role::Client)
         };
+
         let rules = [1, 1, 1, b'p', 1, 1, 2, 1, 1, b't', 0, 0, 0, 1, 1, 3];
         let certificate = [1, 1, 1, b'c', 0, 0, 0, 0, 0];
         is_stored_as(account, &[&[1, 0, 2, 1, 0, 192, 0, 2, 7][..], &rules, &certificate, &[1], &[9; 32]].concat());

@@ -63,6 +63,7 @@ impl InboxReadState {
             copies.count_by_topic.remove(topic);
             self.free_copies_if_done();
         }
+
         true
     }
 
@@ -93,11 +94,13 @@ impl Inner {
             && !reading.paused
             && self.session.queue_usage(false).has_capacity(READ_AHEAD);
         reading.read_requested |= read;
+
         let resolve =
             std::mem::take(&mut reading.has_new_barrier) && !std::mem::replace(&mut reading.barrier_requested, true);
         if due <= reading.report_requested {
             return InboxWork { read, resolve, ..InboxWork::default() };
         }
+
         let before = std::mem::replace(&mut reading.report_requested, due);
         InboxWork { read, resolve, report: before == ReportDue::Never, report_due: due }
     }
@@ -126,9 +129,11 @@ impl ClientSession {
     ) -> Self {
         let mut session = ClientSession::new(number, client_id, username);
         session.inbox = Some(Box::new(link));
+
         let inner = session.inner.get_mut();
         inner.session = Session::with_inbox(start, expiry_s);
         inner.last_epoch = epoch;
+
         // The CONNECT handler performs the first read itself.
         inner.inbox_read.read_requested = true;
         session
@@ -158,9 +163,11 @@ impl ClientSession {
         let waker = inner.waker.take_if(|_| wakes_connection);
         drop(inner);
         self.schedule_inbox_work(needs);
+
         if let Some(waker) = waker {
             waker.wake();
         }
+
         result
     }
 
@@ -224,10 +231,12 @@ impl ClientSession {
                 let topics = items.iter().filter_map(|(_, delivery)| Some(delivery.as_ref()?.message.topic.as_str()));
                 inner.inbox_read.paused |= held_back.has_any_topic(topics);
             }
+
             let takes = !inner.ended && !inner.inbox_read.paused;
             inner.inbox_read.read_requested = false;
             inner.inbox_read.may_have_more |= more || !takes;
             inner.inbox_read.is_behind = more;
+
             if takes {
                 let mut has_copies = false;
                 let messages = items.iter().filter_map(|(_, delivery)| Some(&delivery.as_ref()?.message));
@@ -244,6 +253,7 @@ impl ClientSession {
                     inner.mark_retained_queued();
                 }
             }
+
             takes
         })
     }
@@ -282,6 +292,7 @@ impl ClientSession {
         if inner.is_superseded(topic) != Some(false) {
             return false;
         }
+
         let placed = inner.session.barriers_placed();
         let copies = inner.inbox_read.copies.get_or_insert_default();
         copies.earlier_barriers.get_or_insert(placed);
@@ -294,9 +305,11 @@ impl ClientSession {
             let reading = &mut inner.inbox_read;
             let earlier = reading.copies.as_mut().and_then(|copies| copies.earlier_barriers.take());
             reading.has_new_barrier |= earlier != Some(inner.session.barriers_placed());
+
             for topic in not_copied {
                 reading.remove_copies(topic, 1);
             }
+
             reading.free_copies_if_done();
         });
     }
@@ -321,6 +334,7 @@ impl ClientSession {
             (Some(Unordered::BehindBarriers(placed)), _) => placed,
             _ => inner.session.barriers_placed(),
         };
+
         (inner.session.barriers_resolved() < placed).then_some(Unordered::BehindBarriers(placed))
     }
 
@@ -356,11 +370,14 @@ impl ClientSession {
         let mut inner = self.inner.lock();
         let sent_below = inner.session.inbox().filter(|_| !inner.ended)?.sent();
         let progress = link.progress(inner.session.take_report()?);
+
         if ends {
             inner.session.end();
         }
+
         self.detach_locked(&mut inner);
         inner.ended = true;
+
         let expiry_s = inner.session.expiry_s();
         let spell = inner.congestion.take();
         drop(inner);

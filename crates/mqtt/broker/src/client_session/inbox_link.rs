@@ -164,12 +164,15 @@ impl InboxLink {
         if needs.read {
             self.group.to_read.push(self.attachment);
         }
+
         if needs.resolve {
             self.group.to_resolve.push(self.attachment);
         }
+
         if needs.report {
             self.group.to_report.push(self.attachment);
         }
+
         if needs.report_due == ReportDue::Now {
             self.group.report_now.notify_one();
         }
@@ -191,6 +194,7 @@ impl InboxLink {
             if copying.is_empty() {
                 copying.shrink_to_fit();
             }
+
             let attachment = self.attachment;
             let filter = filter.to_owned();
             let (partition, messages) = Default::default();

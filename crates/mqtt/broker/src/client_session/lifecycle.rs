@@ -12,15 +12,18 @@ impl ClientSession {
         if inner.ended {
             return false;
         }
+
         if let Some(link) = self.inbox.as_ref().filter(|link| link.session != epoch) {
             link.resumed_at.get_or_init(tokio::time::Instant::now);
         }
+
         inner.claimed_expiry_s = terms.session_expiry_s;
         inner.session.attach(terms);
         inner.connection_number = Some(holder);
         inner.last_epoch = epoch;
         inner.waker = None;
         inner.progress_at = now;
+
         let spell = inner.congestion.take();
         self.connected.store(true, Ordering::Relaxed);
         self.memory_charged.store(inner.is_memory_charged(), Ordering::Relaxed);

@@ -356,12 +356,15 @@ impl ClientSession {
 
         // Take the next packet. The delay is tracked even if nothing can be sent.
         self.has_new_messages.store(false, Ordering::Relaxed);
+
         let next = if has_capacity { inner.session.next_outgoing(now) } else { None };
         let has_unread = inner.inbox_read.is_behind;
         inner.session.track_delay(next.as_ref(), has_unread, now);
+
         if has_capacity {
             stats.expired += inner.session.take_expired();
             stats.stalls += inner.session.take_stalls();
+
             if let Some(outgoing) = next {
                 let congestion = if matches!(outgoing, Outgoing::Publish(_)) { inner.record_sent(now) } else { None };
                 let inbox_work = inner.take_inbox_work();
@@ -418,6 +421,7 @@ impl ClientSession {
             }
             inner.waker.take()
         };
+
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -520,6 +524,7 @@ impl Inner {
             CongestionCheck::ExcludingQos0 => false,
             CongestionCheck::IncludingQos0 => true,
         };
+
         let held_back =
             self.held_back.as_ref().map_or_else(QueueUsage::default, |held_back| held_back.usage(includes_qos_0));
         (self.session.online_queue_usage(includes_qos_0) + held_back).pressure(limits)

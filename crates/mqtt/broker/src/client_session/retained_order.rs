@@ -86,26 +86,32 @@ impl ClientSession {
             if inner.ended {
                 return Err(SessionClosed);
             }
+
             match inner.is_superseded(&delivery.message.topic) {
                 Some(true) => return Ok(RetainedOfferResult::Superseded),
                 None => return Ok(RetainedOfferResult::RetryLater),
                 Some(false) => {}
             }
+
             if !inner.has_capacity_for_retained(bounds) {
                 return Ok(RetainedOfferResult::RetryLater);
             }
+
             match inner.session.offer_retained(delivery, bounds.max(), now) {
                 OfferResult::Queued | OfferResult::QueuedWithEvictions(_) => {}
                 OfferResult::Full => return Ok(RetainedOfferResult::RetryLater),
                 OfferResult::NotStored => return Err(SessionClosed),
             }
+
             inner.mark_retained_queued();
             self.memory_charged.store(inner.is_memory_charged(), Ordering::Relaxed);
             inner.waker.take()
         };
+
         if let Some(waker) = waker {
             waker.wake();
         }
+
         Ok(RetainedOfferResult::Queued)
     }
 
@@ -178,10 +184,12 @@ impl ClientSession {
             if !inner.held_back.as_mut().is_some_and(|held_back| is_over(held_back)) {
                 return 0;
             }
+
             let waiting = inner.held_back.take().map_or_else(Vec::new, |held_back| held_back.into_deliveries());
             if inner.ended {
                 return 0;
             }
+
             let mut dropped = 0;
             for delivery in waiting {
                 dropped += match inner.queue_live(delivery, limits, now) {
@@ -190,12 +198,15 @@ impl ClientSession {
                     OfferResult::Full | OfferResult::NotStored => 1,
                 };
             }
+
             (dropped, inner.waker.take(), inner.take_relieved_congestion())
         };
+
         end_congestion(congestion);
         if let Some(waker) = waker {
             waker.wake();
         }
+
         dropped
     }
 }
@@ -222,15 +233,18 @@ impl Inner {
         if !delivery.message.retain {
             return self.session.offer(delivery, limits, now);
         }
+
         self.follow_unread_copy(&delivery.message.topic);
         let Some(superseded) = &mut self.superseded else {
             return self.session.offer(delivery, limits, now);
         };
+
         let message = delivery.message.clone();
         let offered = self.session.offer(delivery, limits, now);
         if matches!(offered, OfferResult::Queued | OfferResult::QueuedWithEvictions(_)) {
             superseded.insert(&message);
         }
+
         offered
     }
 }

@@ -25,6 +25,7 @@ impl Revocations {
         if granted.history.is_none() {
             return;
         }
+
         self.0.get_or_init(|| {
             let confirmation = store.confirm_revocations(client_id, granted)?;
             let (result, is_confirmed) = watch::channel(false);

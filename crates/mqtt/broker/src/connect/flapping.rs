@@ -49,9 +49,11 @@ fn increment(counts: &mut HashMap<ClientId, u32>, client_id: &ClientId) -> u32 {
         *times = times.saturating_add(1);
         return *times;
     }
+
     if counts.len() >= TRACKED_IDS_MAX {
         return 0;
     }
+
     counts.insert(client_id.clone(), 1);
     1
 }
@@ -65,6 +67,7 @@ mod tests {
         let flapping = FlappingLimit::default();
         let a = ClientId::new("a").unwrap();
         let b = ClientId::new("b").unwrap();
+
         let at = |ms: u64| BootTime(1_000_000 + ms);
         assert!(flapping.admit(&a, 2, at(0)) && flapping.admit(&a, 2, at(1)));
         assert!(!flapping.admit(&a, 2, at(2)));
@@ -77,6 +80,7 @@ mod tests {
     fn checking_an_exhausted_limit_does_not_count_as_an_attempt() {
         let flapping = FlappingLimit::default();
         let a = ClientId::new("a").unwrap();
+
         let now = BootTime(1_000_000);
         assert!(!flapping.is_exhausted(&a, 1, now) && !flapping.is_exhausted(&a, 1, now));
         assert!(flapping.admit(&a, 1, now));

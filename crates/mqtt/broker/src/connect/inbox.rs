@@ -194,6 +194,7 @@ impl InboxAttacher {
                 epoch: granted.epoch,
                 incarnation,
             };
+
             Some(receipts.release(&self.exporter.receipt_groups(readers.link.id), &attached.awaiting_pubrel))
         };
 

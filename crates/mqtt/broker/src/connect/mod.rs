@@ -166,12 +166,14 @@ impl Connector {
                 tracing::debug!(client_id = %connection.client_id, "closing a connection whose credentials have expired");
                 connection.request_close(CloseReason::AuthenticationExpired);
             }
+
             let next_expiry = async {
                 match until_next {
                     Some(until_next) => sleep(until_next.min(SLEEP_MAX)).await,
                     None => pending().await,
                 }
             };
+
             tokio::select! {
                 () = next_expiry => {}
                 () = self.expiries.earliest_changed.notified() => {}
@@ -273,6 +275,7 @@ impl Connector {
             // The CONNECT is accepted, so from now on a lost connection publishes its will.
             Ok(held.with_drop_reason(None))
         };
+
         self.overload.admit(&capacity, deadline, committed.notified(), claim).await
     }
 
@@ -362,6 +365,7 @@ impl Connector {
             session,
             keep_alive_s,
         };
+
         let connection = Arc::new(
             Connection::new(params, self.lease.clone(), self.metrics.clone())
                 .with_will_guard(will_guard)

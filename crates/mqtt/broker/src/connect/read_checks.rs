@@ -70,6 +70,7 @@ fn read_checks(resources: &Resources, shared: &Arc<SharedDispatcher>, scope: Rea
             );
         }
     };
+
     Arc::new(ReadChecks {
         admission: resources.admission.clone(),
         scope,

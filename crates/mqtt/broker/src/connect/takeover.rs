@@ -103,6 +103,7 @@ impl TakeoverCoordinator {
             sleep(waited.clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX)).await;
             result = self.store.claim_or_defer(details(), self.exempt_owners()).await;
         }
+
         result
     }
 

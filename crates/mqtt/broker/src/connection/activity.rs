@@ -42,11 +42,13 @@ impl Connection {
         let at_ms = wall_clock().unix_ms();
         let mut undelivered = self.undelivered.lock();
         self.has_undelivered.store(true, Ordering::Relaxed);
+
         let entries = undelivered.get_or_insert_default();
         if cause == UndeliveredCause::NotSubscribed {
             // The topic of each call has a new id, and would evict the other causes.
             entries.retain(|entry| entry.cause != cause);
         }
+
         if let Some(same) = entries.iter_mut().find(|entry| entry.cause == cause && entry.topic == topic) {
             same.times = same.times.saturating_add(1);
             same.at_ms = at_ms;
@@ -135,6 +137,7 @@ impl Undelivered {
             }
             UndeliveredCause::SpoolFull => ("spool_full", "was rejected because a sink's spool is full"),
         };
+
         let why = format!("a message to {:?} {outcome}", self.topic);
         UndeliveredMessages {
             cause: cause.to_owned(),

@@ -90,6 +90,7 @@ impl ConnectionCalls {
     ) -> CallOutcome {
         let (outcome, mut result) = oneshot::channel();
         let reply_topic = uncorrelated_topic(&delivery.message).map(str::to_owned);
+
         {
             let mut queues = self.queues.lock();
             if queues.unsent.len() + queues.sent.len() >= CALLS_PER_CONNECTION_MAX {
@@ -97,10 +98,12 @@ impl ConnectionCalls {
             }
             queues.unsent.push_back(Entry { id, delivery, is_acknowledged: false, outcome });
         }
+
         let withdrawal = Withdrawal(self, id);
         if !connection.signals.wake() {
             self.close(connection);
         }
+
         tokio::select! {
             biased;
             finished = timeout_at(deadline, &mut result) => {
@@ -110,6 +113,7 @@ impl ConnectionCalls {
             }
             () = self.wake_after_each_grace(connection, reply_topic.as_deref()) => {}
         }
+
         drop(withdrawal);
         result.try_recv().unwrap_or(CallOutcome::Unknown(CallFailure::Timeout))
     }
@@ -124,6 +128,7 @@ impl ConnectionCalls {
                 sleep_until(until).await;
                 connection.signals.wake();
             }
+
             next_grace.await;
         }
     }
@@ -132,6 +137,7 @@ impl ConnectionCalls {
     pub(super) fn next_outgoing(&self, connection: &Connection, waker: &Waker, has_room: bool) -> Option<Outgoing> {
         let mut queues = self.queues.lock();
         queues.apply_results(connection);
+
         // Some client libraries drop a message that arrives before the SUBACK.
         if !has_room
             || queues.unsent.is_empty()
@@ -140,17 +146,21 @@ impl ConnectionCalls {
         {
             return None;
         }
+
         let now = connection.now();
         queues.overdue.retain(|_, until| Instant::now() < *until);
+
         let mut index = queues.next_in_turn()?;
         while let Some(failure) = queues.unsent.get(index)?.obstacle(connection, now) {
             queues.unsent.remove(index)?.finish(CallOutcome::NotSent(failure));
             index = queues.next_in_turn()?;
         }
+
         let next = queues.unsent.get(index)?;
         let outgoing = connection.with_session(|session| session?.send_direct(next.id, &next.delivery, now))?;
         connection.metrics.record_sent(next.delivery.qos);
         connection.metrics.topics.record_sent(&next.delivery.message);
+
         let entry = queues.unsent.remove(index);
         queues.sent.extend(entry);
         Some(outgoing)
@@ -167,6 +177,7 @@ impl ConnectionCalls {
         if std::ptr::eq(queues.last_reply.as_ptr(), Arc::as_ptr(message)) {
             return None;
         }
+
         let accepted = if let Some(entry) = take(&mut queues.sent, |entry| is_reply(&entry.delivery.message, message)) {
             let has_id = entry.uncorrelated_topic().is_none();
             entry.finish(CallOutcome::Answered(enhanced()));
@@ -178,8 +189,10 @@ impl ConnectionCalls {
             message.properties.correlation_data.is_none().then(|| queues.overdue.remove(&message.topic))??;
             None
         };
+
         queues.last_reply = Arc::downgrade(message);
         drop(queues);
+
         // The reply topic is free for the next call.
         connection.signals.wake();
         accepted
@@ -213,6 +226,7 @@ impl Queues {
             self.unsent = VecDeque::new();
             return;
         }
+
         let results = connection.with_session(|session| session.map(Session::take_direct_results));
         for (id, result) in results.unwrap_or_default() {
             let Some(entry) = self.sent.iter_mut().find(|entry| entry.id == id) else { continue };
@@ -225,6 +239,7 @@ impl Queues {
                 DirectResult::Rejected => CallOutcome::Unknown(CallFailure::Rejected),
                 DirectResult::TooLarge => CallOutcome::NotSent(CallFailure::TooLarge),
             };
+
             if let Some(entry) = take(&mut self.sent, |entry| entry.id == id) {
                 entry.finish(outcome);
             }

@@ -47,12 +47,15 @@ impl CredentialExpiries {
         let left_ms = expires_at_ms.saturating_sub(u64::try_from(unix.as_millis()).unwrap_or(u64::MAX));
         let at = connection.now().plus_ms(left_ms);
         connection.mark_expiring();
+
         let mut watched = self.schedule.lock();
         watched.remove(connection.number);
+
         let is_first = watched.by_time.first_key_value().is_none_or(|((first, _), _)| at < *first);
         watched.by_connection.insert(connection.number, at);
         watched.by_time.insert((at, connection.number), Arc::downgrade(connection));
         drop(watched);
+
         if is_first {
             self.earliest_changed.notify_one();
         }
@@ -75,6 +78,7 @@ impl CredentialExpiries {
             if at > now {
                 return (due, Some(Duration::from_millis(at.since(now))));
             }
+
             due.extend(first.remove().upgrade());
             watched.by_connection.remove(&number);
         }

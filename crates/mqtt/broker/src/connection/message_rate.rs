@@ -20,14 +20,17 @@ impl MessageRate {
         if per_second == 0 {
             return Ok(());
         }
+
         // Each millisecond refills `per_second` tokens.
         let rate = u64::from(per_second);
         self.used = self.used.saturating_sub(now.since(self.refilled_at).saturating_mul(rate));
         self.refilled_at = self.refilled_at.max(now);
+
         let missing = (self.used + TOKENS_PER_MESSAGE).saturating_sub(rate * TOKENS_PER_MESSAGE);
         if missing > 0 {
             return Err(missing.div_ceil(rate));
         }
+
         self.used += TOKENS_PER_MESSAGE;
         Ok(())
     }
@@ -56,6 +59,7 @@ mod tests {
         assert_eq!(taken(&mut rate, 10, 60_000), 10, "no more is saved up");
         assert_eq!(rate.try_acquire(10, BootTime(60_000)), Err(100));
         assert_eq!(rate.try_acquire(10, BootTime(60_099)), Err(1));
+
         rate.refund();
         assert_eq!(taken(&mut rate, 10, 60_099), 1);
         assert_eq!(taken(&mut rate, 0, 60_000), 100, "0 = off");

@@ -280,15 +280,19 @@ impl Connection {
         if let Some(call) = self.calls.get().and_then(|calls| calls.next_outgoing(self, cx.waker(), has_room)) {
             return Poll::Ready(call);
         }
+
         let mut noticed = PollStats::default();
         let now = batch::now(&*self.lease);
         let next = self.session.poll_outgoing(self.number, cx, has_room, now, &mut noticed);
+
         if noticed.expired > 0 {
             self.metrics.record_loss(self.session.loss(LossReason::Expired, QoS::AtLeastOnce), noticed.expired);
         }
+
         if noticed.stalls > 0 {
             self.metrics.record_inflight_stalls(noticed.stalls);
         }
+
         if let Poll::Ready(Outgoing::Publish(publish)) = &next
             && (self.withhold_if_forbidden(publish) || self.withhold_if_duplicate(publish, now))
         {
@@ -296,15 +300,18 @@ impl Connection {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         if let Poll::Ready(Outgoing::Publish(publish)) = &next {
             self.metrics.topics.record_sent(&publish.delivery.message);
         }
+
         next
     }
 
     /// Discards and counts a PUBLISH that exceeds the client's Maximum Packet Size.
     pub fn discard_oversized(&self, publish: &OutgoingPublish) {
         let mut loss = self.session.loss(LossReason::PacketTooLarge, publish.delivery.qos);
+
         // A call fails visibly, and after a takeover the next connection gets the message.
         loss.is_guaranteed &= self.with_session(|session| {
             session.is_some_and(|session| {
@@ -313,6 +320,7 @@ impl Connection {
                 !is_call
             })
         });
+
         self.metrics.record_loss(loss, 1);
     }
 
@@ -381,6 +389,7 @@ impl Connection {
         if self.session.has_inbox() {
             self.with_session(|session| session.map(Session::stop_new_handshakes));
         }
+
         if self.session.has_inbox() || !self.waiting.is_empty() {
             self.signals.defer_close(order);
         } else {
@@ -455,6 +464,7 @@ impl Connection {
         else {
             return Some(Box::pin(link.wait_committed()));
         };
+
         let session = self.session.clone();
         Some(Box::pin(async move {
             proposed.cancelled().await;

@@ -50,17 +50,21 @@ impl PendingSockets {
             if self.evictions_requested >= wanted.min(EVICTION_CONCURRENCY) {
                 return None;
             }
+
             if waiting.eviction_requested {
                 continue;
             }
+
             let waited = now.since(waiting.since);
             if waited < EVICTION_GRACE_MS {
                 return Some(EVICTION_GRACE_MS - waited);
             }
+
             waiting.eviction_requested = true;
             waiting.eviction_signal.notify_one();
             self.evictions_requested += 1;
         }
+
         None
     }
 }
@@ -81,14 +85,17 @@ mod tests {
         let asks: Vec<_> = (0..3).map(|_| Arc::new(Notify::new())).collect();
         let places: Vec<_> =
             asks.iter().zip([0, 0, 150]).map(|(ask, at)| room.insert(BootTime(at), ask.clone())).collect();
+
         assert_eq!(room.request_evictions(3, BootTime(150)), Some(50), "all are new");
         assert_eq!(room.request_evictions(1, BootTime(200)), None);
         assert_eq!([is_asked(&asks[0]), is_asked(&asks[1])], [true, false]);
         assert_eq!(room.request_evictions(1, BootTime(200)), None, "the one that is asked has not answered yet");
         assert!(!is_asked(&asks[1]));
+
         room.remove(places[0]);
         assert_eq!(room.request_evictions(2, BootTime(200)), Some(150), "the third is new");
         assert_eq!([is_asked(&asks[1]), is_asked(&asks[2])], [true, false]);
+
         room.remove(places[1]);
         room.remove(places[1]);
         room.remove(places[2]);

@@ -65,11 +65,13 @@ impl Connection {
 
     fn check_read(&self, checks: &ReadChecks, topic: &str, qos: QoS) -> bool {
         let ReadChecks { admission, scope, subscriptions, .. } = checks;
+
         // A rule such as `eq t/#` allows a filter, but none of its topics.
         let delivers = |one: &Subscription| {
             filter_matches(split_shared(&one.filter).map_or(one.filter.as_str(), |(_, filter)| filter), topic)
                 && self.may_subscribe(admission, &one.filter, one.qos)
         };
+
         self.is_allowed_from(|source| admission.may_read(&self.account, &self.client_id, topic, qos, source))
             || (*scope != ReadCheckScope::EveryTopic && subscriptions(&self.session).iter().any(delivers))
     }
@@ -83,17 +85,21 @@ impl Connection {
         {
             return false;
         }
+
         self.with_session(|session| session.map(|session| session.withhold(publish)));
         let reason =
             if checks.scope == ReadCheckScope::EveryTopic { LossReason::Filtered } else { LossReason::ReadDenied };
         let mut loss = self.session.loss(reason, delivery.qos);
+
         // Another member gets the message of a shared subscription.
         loss.is_guaranteed &= delivery.group.is_none();
         self.metrics.record_loss(loss, 1);
+
         // The client may already have a QoS 2 message that is resent (MQTT-4.8.2-5).
         if !(publish.dup && delivery.qos == QoS::ExactlyOnce) {
             (checks.redispatch)(delivery);
         }
+
         true
     }
 }

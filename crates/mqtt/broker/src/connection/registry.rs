@@ -109,12 +109,14 @@ impl Registry {
                         if queue.waiting.len() >= max {
                             return Err(ConnectQueueFull);
                         }
+
                         let (sender, waiting) = oneshot::channel();
                         queue.waiting.push_back(sender);
                         waiting
                     }
                 }
             };
+
             if let Ok(lock) = waiting.await {
                 return Ok(lock);
             }
@@ -129,6 +131,7 @@ impl Registry {
             let Some(slot) = shard.get_mut(client_id) else { return };
             let Some(queue) = &mut slot.connect_queue else { return };
             queue.ended_epoch = None;
+
             let next = queue.waiting.pop_front();
             if next.is_none() {
                 slot.connect_queue = None;
@@ -136,8 +139,10 @@ impl Registry {
                     shard.remove(client_id);
                 }
             }
+
             next
         };
+
         if let Some(next) = next {
             // If the receiver is gone, the error contains the lock, and dropping it passes the lock to the next waiter.
             drop(next.send(ConnectLock::new(self.clone(), client_id.clone())));
@@ -221,6 +226,7 @@ impl Registry {
             connecting.ended_epoch = connecting.ended_epoch.max(Some(epoch));
             return present.cloned().map_or(EndedClaimLookup::Recorded, EndedClaimLookup::Found);
         }
+
         present.cloned().map_or(EndedClaimLookup::NotFound, EndedClaimLookup::Found)
     }
 

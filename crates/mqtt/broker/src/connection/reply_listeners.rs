@@ -53,6 +53,7 @@ impl ReplyListeners {
             by_client.entry(call.client_id.clone()).or_default().push(listener);
             self.count.fetch_add(1, Ordering::Release);
         }
+
         let _registration = Registration(self, call);
         received.await.ok()
     }
@@ -79,9 +80,11 @@ impl ReplyListeners {
         let listeners = by_client.get_mut(client_id)?;
         let index = listeners.iter().position(is_wanted)?;
         let listener = listeners.swap_remove(index);
+
         if listeners.is_empty() {
             by_client.remove(client_id);
         }
+
         self.count.fetch_sub(1, Ordering::Release);
         Some(listener)
     }

@@ -43,20 +43,25 @@ impl ConnectionSignals {
     /// connection is already closed or closing.
     pub(crate) fn request_close(&self, order: CloseReason) -> bool {
         self.closing.store(true, Ordering::SeqCst);
+
         let (first, waker) = {
             let mut inner = self.inner.lock();
             if inner.closed {
                 return false;
             }
+
             let first = inner.close_reason.is_none();
             if first || order == CloseReason::NodeLost {
                 inner.close_reason = Some(order);
             }
+
             (first, inner.waker.take())
         };
+
         if let Some(waker) = waker {
             waker.wake();
         }
+
         first
     }
 
@@ -91,9 +96,11 @@ impl ConnectionSignals {
             let mut inner = self.inner.lock();
             (!inner.closed, inner.waker.take())
         };
+
         if let Some(waker) = waker {
             waker.wake();
         }
+
         is_open
     }
 
@@ -113,13 +120,16 @@ impl ConnectionSignals {
         if let Some(order) = inner.close_reason {
             return Poll::Ready(ConnectionSignal::Close(order));
         }
+
         if let Some(keep_alive_s) = inner.keep_alive_s.take() {
             return Poll::Ready(ConnectionSignal::KeepAlive(keep_alive_s));
         }
+
         match &mut inner.waker {
             Some(waker) => waker.clone_from(cx.waker()),
             none => *none = Some(cx.waker().clone()),
         }
+
         Poll::Pending
     }
 
@@ -148,6 +158,7 @@ mod tests {
         assert!(!order.request_close(CloseReason::Kick), "the first order counts");
         assert_eq!(poll(&order), Poll::Ready(ConnectionSignal::Close(CloseReason::Takeover)));
         assert_eq!(poll(&order), Poll::Ready(ConnectionSignal::Close(CloseReason::Takeover)));
+
         order.request_close(CloseReason::NodeLost);
         assert_eq!(
             poll(&order),
@@ -164,6 +175,7 @@ mod tests {
         assert!(!order.is_closing());
         assert_eq!(poll(&order), Poll::Ready(ConnectionSignal::KeepAlive(90)), "the last one counts");
         assert_eq!(poll(&order), Poll::Pending);
+
         order.change_keep_alive(30);
         order.request_close(CloseReason::Kick);
         assert_eq!(poll(&order), Poll::Ready(ConnectionSignal::Close(CloseReason::Kick)));

@@ -93,6 +93,7 @@ impl Sockets {
         self.pending.fetch_add(1, Ordering::SeqCst);
         self.metrics.connections.increment(1.0);
         self.metrics.connections_pending.increment(1.0);
+
         OpenSocket {
             sockets: self.clone(),
             file: None,
@@ -138,10 +139,12 @@ impl Sockets {
             let fewer = self.changed.notified();
             tokio::pin!(fewer);
             fewer.as_mut().enable();
+
             let too_many = self.pending().saturating_sub(max);
             if too_many == 0 {
                 return;
             }
+
             let next = self.awaiting_client.lock().request_evictions(too_many, self.lease.now());
             let one_may_be_asked = async {
                 match next {
@@ -149,6 +152,7 @@ impl Sockets {
                     None => pending().await,
                 }
             };
+
             tokio::select! {
                 () = fewer => {}
                 () = one_may_be_asked => {}
@@ -165,9 +169,11 @@ impl Sockets {
             let fewer = self.changed.notified();
             tokio::pin!(fewer);
             fewer.as_mut().enable();
+
             if reached() {
                 return;
             }
+
             fewer.await;
         }
     }

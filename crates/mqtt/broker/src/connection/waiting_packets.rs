@@ -87,11 +87,14 @@ mod tests {
         waiting.set_reading(true);
         waiting.confirm_socket_check(|| true);
         assert!(!waiting.check_socket());
+
         waiting.confirm_socket_check(|| false);
         assert!(!waiting.check_socket());
+
         waiting.confirm_socket_check(|| true);
         assert!(waiting.check_socket());
         assert!(!waiting.check_socket());
+
         waiting.clear();
         assert!(waiting.check_socket());
     }

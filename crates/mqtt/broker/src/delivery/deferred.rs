@@ -46,6 +46,7 @@ impl LocalDelivery {
         else {
             return;
         };
+
         // The inbox decides for itself, unless the same session also has a direct match.
         let is_direct =
             |one: &MatchedSession| one.group.is_none() && !one.session.reads_from_inbox(one.qos.min(message.qos));
@@ -54,10 +55,12 @@ impl LocalDelivery {
         undecided.retain(|(one, _)| direct.contains(&one.session.number));
         waiting.extend(undecided.iter().map(|(one, _)| one.session.number));
         waiting.retain(|number| direct.contains(number));
+
         let must_wait = |one: &MatchedSession| one.group.is_none() && waiting.contains(&one.session.number);
         let (decided, ready): (MatchedSessions, _) = sessions.drain(..).partition(must_wait);
         *sessions = ready;
         let Some(this) = self.this.upgrade().filter(|_| !waiting.is_empty()) else { return };
+
         let (own, total) = self.deferred.bytes(publisher);
         if own >= PUBLISHER_BYTES_MAX || total >= TOTAL_BYTES_MAX {
             return self.drop_deferred(
@@ -66,6 +69,7 @@ impl LocalDelivery {
                 slow,
             );
         }
+
         let bytes = counted_bytes(message) as usize + (decided.len() + undecided.len()) * size_of::<Undecided>();
         let job = this.deliver_deferred(message.clone(), part.clone(), decided, undecided);
         self.deferred.push(part.publisher.clone(), (bytes, waiting), job);
@@ -94,10 +98,12 @@ impl LocalDelivery {
                 undecided.iter().map(|(one, condition)| !one.session.has_ended() && fields.passes(condition)).collect();
             if_complete(fields, results)
         };
+
         let results = self.evaluator.run(&message, part.publisher.as_ref(), evaluate).await;
         matches.extend(undecided.into_iter().zip(results).filter(|(_, passes)| *passes).map(|((one, _), _)| one));
         matches.retain(|one| !one.session.has_ended());
         merge_by_session(&mut matches);
+
         let mut slow = Backpressure::default();
         self.enqueue_matches(&message, &part, matches, &mut Vec::new(), &mut slow);
         if let Some(backpressure) = self.backpressure_wait(slow) {

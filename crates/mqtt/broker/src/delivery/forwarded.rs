@@ -33,23 +33,29 @@ impl DeliveryTarget for LocalDelivery {
             let rejected = !self.place_barriers(&message);
             return LocalDeliveryOutcome { rejected, ..LocalDeliveryOutcome::default() };
         }
+
         let mut slow = Backpressure::default();
         let publisher = part.publisher.as_ref();
         let mut matches =
             self.subscriptions.matching_sessions(&message, &MessageFields::inline(&message, publisher), None, part);
+
         if !age.is_zero() && !Mutant::ForwardingDelayIgnored.is_on() {
             matches.sessions.retain(|one| !may_have_received(one, age));
             matches.undecided.retain(|(one, _)| !may_have_received(one, age));
         }
+
         let DeliverySummary { matched, unserved } = self.deliver_matches(&message, matches, part, &mut slow);
         let (named, others): (Vec<_>, Vec<_>) = unserved.into_iter().partition(|group| part.groups.contains(group));
+
         // The sending node can retry only the shared subscriptions that it listed in its request, so the message counts
         // as dropped for the others.
         others.iter().for_each(|_| self.metrics.record_dropped(DropReason::NoMember));
+
         let ack_delay = slow.remote_ack_delay().max(self.deferral_backpressure(publisher).map(|_| DEFERRED_ACK_DELAY));
         if ack_delay.is_some() {
             self.metrics.acknowledgements_delayed.increment(1);
         }
+
         let unmatched = part.is_tentative && !matched;
         LocalDeliveryOutcome { unserved: named, ack_delay, rejected: slow.is_rejected(), unmatched }
     }

@@ -59,12 +59,14 @@ impl LargeMessages {
             }
             by_hash = self.by_hash.lock();
         }
+
         if by_hash.len() == by_hash.capacity() {
             by_hash.retain(|_, entry| entry.charge.upgrade().is_some());
             // At least as many inserts precede the next sweep as this one has left entries.
             let live = by_hash.len();
             by_hash.reserve(live);
         }
+
         let charge = self.memory.charge_message(message);
         by_hash.insert(hash, Entry { message: Arc::downgrade(message), charge: charge.downgrade() });
         (message.clone(), charge)

@@ -137,13 +137,16 @@ impl LocalDelivery {
             let mut sessions = matches.iter().map(|matched| &matched.session).chain(&members);
             return !sessions.any(|session| session.may_be_overtaken(&marker.topic));
         }
+
         for matched in matches.iter().filter(|matched| matched.session.reads_from_inbox(matched.qos)) {
             matched.session.place_barrier();
         }
+
         // Only the inbox group knows which member has the will.
         for member in members {
             member.place_barrier();
         }
+
         true
     }
 
@@ -154,6 +157,7 @@ impl LocalDelivery {
             self.metrics.record_loss(session.loss(LossReason::QueueFull, delivery.qos), 1);
             return false;
         }
+
         let Delivery { message, qos, retain, subscription_ids, group: shared, id, .. } = delivery;
         let direct = DirectMessage { message, qos, retain, subscription_ids, shared, id };
         drop(link.propose(Operation::Send(session.client_id.clone(), session.epoch(), direct)));
@@ -537,6 +541,7 @@ impl LocalDelivery {
             else {
                 return false;
             };
+
             let delivery = Delivery {
                 retain: message.retain && retain_as_published,
                 subscription_ids,
@@ -547,6 +552,7 @@ impl LocalDelivery {
                 return true;
             }
         }
+
         false
     }
 }

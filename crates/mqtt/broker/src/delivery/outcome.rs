@@ -117,6 +117,7 @@ impl PublishProgress {
                 PublishProgress::Pending(later) => Box::pin(async move { combine(later.await, others.await) }),
                 refused => return refused,
             };
+
             PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
         })
     }

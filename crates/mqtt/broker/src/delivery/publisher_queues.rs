@@ -90,13 +90,16 @@ impl PublisherQueues {
         let mut queues = self.queues.lock();
         let queue = queues.entry(publisher.clone()).or_default();
         let is_running = queue.bytes > 0;
+
         queue.last_done = done;
         queue.bytes += job.bytes;
         queue.sessions.extend(sessions);
         self.total_bytes.fetch_add(job.bytes, Ordering::AcqRel);
+
         if is_running {
             return queue.waiting.push_back(job);
         }
+
         drop(queues);
         self.tasks.spawn(self.clone().run(publisher, job));
     }
@@ -118,10 +121,12 @@ impl PublisherQueues {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(publisher)?;
         queue.bytes -= bytes;
+
         let next = queue.waiting.pop_front();
         if next.is_none() {
             queues.remove(publisher);
         }
+
         self.total_bytes.fetch_sub(bytes, Ordering::AcqRel);
         next
     }

@@ -83,10 +83,12 @@ impl SharedDispatcher {
         if self.try_other_destinations(message, unserved).await {
             return Ok(());
         }
+
         if self.config.queue_policy == QueuePolicy::Reject && !self.peers.member_destinations(&group).is_empty() {
             self.metrics.record_limit_hit("queue_full");
             return Err(REJECTED_LATE);
         }
+
         self.send_to_full_inbox(message, &group).await;
         Ok(())
     }
@@ -98,6 +100,7 @@ impl SharedDispatcher {
             UnservedGroup { group: filter.clone(), tried: self.non_inbox_destinations(filter), client_hash: 0 };
         let mut reason = LossReason::ShareEnded;
         let is_guaranteed = self.has_persistent_member(filter);
+
         while let Some(Destination::Inboxes(group)) = self.peers.choose_next_destination(&among_inboxes) {
             match self.inboxes.offer_to_members(group, message, filter, MemberChoice::Overflow, 0).await {
                 Some(true) => return,
@@ -108,8 +111,10 @@ impl SharedDispatcher {
                     break;
                 }
             }
+
             among_inboxes.tried.insert(Destination::Inboxes(group));
         }
+
         // An ended incarnation acknowledges nothing.
         let is_guaranteed = is_guaranteed && self.lease.current().is_some();
         self.metrics.record_loss(Loss::of_share(reason, filter).guaranteed_if(is_guaranteed), 1);
@@ -139,6 +144,7 @@ impl SharedDispatcher {
             }
             unserved.tried.insert(destination);
         }
+
         false
     }
 
@@ -163,6 +169,7 @@ impl SharedDispatcher {
                     inboxes: Vec::new(),
                     routes_version: None,
                 };
+
                 let queued = self.peers.clone().publish(message.clone(), fan_out).await;
                 queued.acks.await.unserved.is_empty()
             }
@@ -222,6 +229,7 @@ impl SharedDispatcher {
                             }
                             unserved.tried.insert(destination);
                         }
+
                         this.redispatch(&message, unserved).await;
                         drop(guard);
                     });

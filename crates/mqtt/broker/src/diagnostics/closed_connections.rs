@@ -35,6 +35,7 @@ impl ClosedConnections {
         } else if shard.len() >= RECORDS_PER_SHARD_MAX {
             shard.pop_front();
         }
+
         shard.push_back((key, Box::new(record)));
     }
 
@@ -64,9 +65,11 @@ mod tests {
         for other in &others {
             closed.record(other, ConnectionRecord::default());
         }
+
         for connected_at_ms in 0..1000 {
             closed.record(&id("loop"), ConnectionRecord { connected_at_ms, ..ConnectionRecord::default() });
         }
+
         let found = closed.find(&id("loop"));
         assert_eq!((found.len(), found[0].connected_at_ms), (RECORDS_PER_CLIENT_MAX, 999));
         assert!(others.iter().all(|other| closed.find(other).len() == 1));

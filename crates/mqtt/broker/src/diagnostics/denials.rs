@@ -82,13 +82,16 @@ impl<'a> Requester<'a> {
         if is_reserved(topic) {
             return reserved_topic(action, code, topic);
         }
+
         let request = PermissionRequest::publish(self.client_id, topic, self.source);
         let request = PermissionRequest { qos: *qos, retain: *retain, payload_bytes: message.payload.len(), ..request };
         let (explanation, from) = self.explain(&request);
         let mut why = format!("not authorized: {} {attempt} {:?}{from}", verdict(&explanation), truncated(topic));
+
         if self.account.own_rules.is_some() && target_client(topic).is_some() {
             why.push_str("; an ACL allows a point-to-point message only with a rule that names the level p2p");
         }
+
         with_rule(Denial::new(action, code, Some(topic), why), explanation)
     }
 

@@ -50,6 +50,7 @@ impl PacketTraces {
                 }
             }
         }
+
         if has_expired {
             let mut traces = self.traces.write();
             traces.retain(|trace| trace.expires_at > now);
@@ -62,13 +63,16 @@ impl PacketTraces {
         let now = Instant::now();
         let mut traces = self.traces.write();
         traces.retain(|trace| trace.id == id || trace.expires_at > now);
+
         if let Some(trace) = traces.iter_mut().find(|trace| trace.id == id) {
             trace.expires_at = now + POLL_TIMEOUT;
             return Some(std::mem::take(trace.page.get_mut()));
         }
+
         if traces.len() >= TRACES_MAX {
             return None;
         }
+
         traces.push(Trace { id, filter: filter.clone(), expires_at: now + POLL_TIMEOUT, page: Mutex::default() });
         self.is_active.store(true, Ordering::Relaxed);
         Some(TracePage::default())
@@ -109,9 +113,11 @@ mod tests {
         traces.record("c", &[], packet);
         traces.record("c", &["b", "#"], packet);
         (0..PACKETS_PER_POLL_MAX).for_each(|_| traces.record("c", &["a/1"], packet));
+
         let page = traces.poll(1, &filter).unwrap();
         assert_eq!((page.packets.len(), page.dropped), (PACKETS_PER_POLL_MAX, 1));
         assert_eq!((2..100).filter_map(|id| traces.poll(id, &filter)).count(), TRACES_MAX - 1);
+
         tokio::time::advance(POLL_TIMEOUT).await;
         traces.record("c", &[], packet);
         assert!(!traces.is_active());

@@ -47,6 +47,7 @@ impl RefusalStore {
         {
             self.remove(oldest);
         }
+
         let number = self.next_number;
         self.next_number += 1;
         self.update_host(&host, |host| {
@@ -72,6 +73,7 @@ impl RefusalStore {
                 }
             }
         });
+
         Some(record)
     }
 
@@ -81,6 +83,7 @@ impl RefusalStore {
         if let Some(rank) = rank(&host) {
             self.eviction_order.remove(&rank);
         }
+
         change(&mut host);
         if let Some(rank) = rank(&host) {
             self.eviction_order.insert(rank);
@@ -123,6 +126,7 @@ mod tests {
             cause: code.to_owned(),
             why: why.to_owned(),
         };
+
         RefusalRecord { refusal, detail: RefusalDetail { code: code.to_owned(), ..RefusalDetail::default() } }
     }
 

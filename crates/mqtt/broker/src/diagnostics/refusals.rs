@@ -74,6 +74,7 @@ impl Refusals for RefusalLog {
     async fn refusals(&self, query: &RefusalQuery) -> RefusalSearchResult {
         let mut found = RefusalSearchResult::default();
         found.refusals.extend(self.find_local(query.clone()).into_iter().map(|record| (None, record)));
+
         if let Some(links) = self.peer_client.links.as_deref() {
             let searches =
                 links.live_peers().into_iter().map(async |node| (node, search_peer(links, node, query).await));
@@ -84,6 +85,7 @@ impl Refusals for RefusalLog {
                 }
             }
         }
+
         found.refusals.sort_by_key(|(_, record)| Reverse(record.refusal.at_ms));
         found.refusals.truncate(query.limit);
         found

@@ -94,11 +94,15 @@ impl Drainer {
             );
             self.close_all(DisconnectReason::NodeLost);
         }
+
         let closed = timeout_at(start + budget, self.sockets.wait_all_closed()).await.is_ok();
+
         // Wait for the inboxes that are still being detached.
         self.session_tasks.close();
+
         let _ = timeout_at(start + budget, self.session_tasks.wait()).await;
         self.publish_tasks.close();
+
         let _ = timeout_at(start + budget, self.publish_tasks.wait()).await;
         let rest = (start + budget).saturating_duration_since(Instant::now());
         let all_released = self.store.wait_for_releases(rest).await;
@@ -117,6 +121,7 @@ impl Drainer {
             DisconnectReason::QuotaExceeded => CloseReason::QuotaExceeded,
             _ => CloseReason::NodeLost,
         };
+
         self.sockets.close_pending();
         for connection in self.registry.connections() {
             connection.request_close(order);
@@ -157,14 +162,17 @@ impl Drain<'_> {
             let now = Instant::now();
             let remaining = self.remaining.len();
             schedule.shorten(remaining, now, time_limit());
+
             let count = reconnects.available().max(schedule.overdue(remaining, now)).min(remaining);
             for connection in self.remaining.drain(..count) {
                 reconnects.track(connection.client_id.clone(), connection.epoch);
                 self.closing.push(connection);
             }
+
             if self.remaining.is_empty() {
                 return;
             }
+
             sleep(PACING_INTERVAL).await;
             self.closing.force_overdue();
             reconnects.refresh().await;

@@ -69,6 +69,7 @@ mod tests {
     fn simulate(mut remaining: usize, rate: usize, backoff: Duration) -> (Duration, Duration) {
         let start = Instant::now();
         let mut window = Window::default();
+
         let mut offline = VecDeque::new();
         let mut now = start;
         let mut longest = Duration::ZERO;
@@ -77,12 +78,14 @@ mod tests {
             offline.extend(std::iter::repeat_n(now, count));
             remaining -= count;
             now += SECOND / 5;
+
             let accepted = offline.partition_point(|since| now - *since >= backoff).min(rate / 5);
             for since in offline.drain(..accepted) {
                 window.record_reconnect(since, now);
                 longest = longest.max(now - since);
             }
         }
+
         (now - start, longest)
     }
 
@@ -105,6 +108,7 @@ mod tests {
         let mut schedule = Schedule::new(1000, start, 100 * SECOND);
         schedule.shorten(1000, at(10), 100 * SECOND);
         assert_eq!([schedule.overdue(1000, at(10)), schedule.overdue(500, at(10))], [100, 0]);
+
         schedule.shorten(900, at(10), 9 * SECOND);
         assert_eq!([10, 11, 19, 99].map(|seconds| schedule.overdue(900, at(seconds))), [0, 100, 900, 900]);
         assert_eq!(Schedule::new(7, start, Duration::ZERO).overdue(7, start), 7);

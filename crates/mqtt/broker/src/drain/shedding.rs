@@ -60,16 +60,20 @@ impl Shedder {
         if self.drainer.sockets.is_draining() {
             return shed;
         }
+
         *self.drainer.server_reference.lock() = server_reference;
         let mut candidates = self.registry.connections();
         candidates.retain(|connection| connection.number < cutoff && !connection.signals.is_closing());
+
         // The newest connections came from the node that was down, so a hashing load balancer sends them back to it.
         candidates.sort_unstable_by_key(|connection| Reverse(connection.number));
+
         let mut closing = ClosingConnections::new(CloseReason::Rebalanced);
         for connection in candidates {
             if shed.clients.len() == count {
                 break;
             }
+
             if include_clean_sessions || self.keeps_messages(&connection) {
                 shed.clients.push((connection.client_id.clone(), connection.epoch));
                 closing.push(connection);
@@ -77,6 +81,7 @@ impl Shedder {
                 shed.skipped += 1;
             }
         }
+
         closing.wait().await;
         shed
     }

@@ -30,6 +30,7 @@ impl Events {
         if missed.is_empty() {
             return;
         }
+
         let message = Arc::new(event_message(EventsGap::TOPIC, self.gap_json(None)));
         let now = self.lease.now();
         let wanted =

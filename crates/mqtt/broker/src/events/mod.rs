@@ -120,11 +120,13 @@ impl Events {
                         let written = self.inbox_writer.write_message(&from, &message, 0, std::mem::take(&mut spread.inboxes));
                         unanswered.spawn(written.map(drop));
                     }
+
                     let backpressure = self.deliver_locally(&about, &message, &spread.local);
                     let charge = self.peers.clone().publish(message.clone(), spread).await;
                     if let Some(backpressure) = backpressure {
                         backpressure.await;
                     }
+
                     if charge.nodes > 0 {
                         let this = self.clone();
                         unanswered.spawn(async move {

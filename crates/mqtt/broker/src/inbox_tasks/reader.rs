@@ -74,6 +74,7 @@ impl InboxReader {
                 }
             }
         };
+
         tokio::join!(
             readers.watch_changes(),
             WhenWoken::new(read),
@@ -89,6 +90,7 @@ impl InboxReader {
         if asks.is_empty() {
             return true;
         }
+
         let link = &readers.link;
         let pages = link.log.read(link.id, LogIndex(link.last_seen_index.load(Ordering::SeqCst)), asks).await;
         let answered = pages.is_ok();
@@ -96,6 +98,7 @@ impl InboxReader {
             // The first inbox in the batch may be the only cause of the failed read, so put it last for the retry.
             sessions.rotate_left(1);
         }
+
         let mut pages = pages.into_iter().flatten();
         for session in sessions {
             match pages.next() {
@@ -103,11 +106,13 @@ impl InboxReader {
                 None => session.retry_read(),
             }
         }
+
         answered
     }
 
     fn deliver_page(&self, session: &Arc<ClientSession>, page: FetchedPage) {
         let Some(page) = page else { return self.sessions.handle_inbox_lost(session) };
+
         let now = self.lease.now();
         let levels: Vec<_> = page.items.iter().filter(|item| item.message.is_some()).map(|item| item.qos).collect();
         let mut items: Vec<_> =
@@ -115,6 +120,7 @@ impl InboxReader {
         for delivery in items.iter_mut().filter_map(|(_, delivery)| delivery.as_mut()) {
             self.delivery.large_messages.share(delivery);
         }
+
         if session.enqueue_page(items, page.next, page.has_more) {
             self.delivery.in_batch(|_| {
                 for qos in levels {
@@ -123,6 +129,7 @@ impl InboxReader {
                 }
             });
         }
+
         self.delivery.record_missed_event(session, session.record_missed_events(page.missed_events));
     }
 
@@ -133,12 +140,14 @@ impl InboxReader {
             let reports = sessions
                 .iter()
                 .filter_map(|session| Some((session, session.inbox.as_deref()?, session.take_report()?)));
+
             let reports: Vec<_> = reports.collect();
             let of_one_term = reports.chunk_by(|one, other| one.1.incarnation == other.1.incarnation);
             let proposals = of_one_term.flat_map(|reports| reports.chunks(REPORT_BATCH)).map(|reports| {
                 let lines = reports.iter().map(|(_, link, report)| link.progress(report.clone())).collect();
                 (reports, reports[0].1.propose(Operation::Progress(lines)))
             });
+
             let proposals: Vec<_> = proposals.collect();
             for (reports, proposed) in proposals {
                 // Any outcome other than the two below means that the serving term has ended, which also closes the
@@ -148,6 +157,7 @@ impl InboxReader {
                     Ok(Outcome::ReportedByCount(stale)) => (stale, true),
                     _ => continue,
                 };
+
                 for (session, link, report) in reports {
                     match stale.contains(&link.attachment) {
                         true => self.sessions.handle_inbox_lost(session),
@@ -155,6 +165,7 @@ impl InboxReader {
                     }
                 }
             }
+
             let _ = timeout_at(next_round, readers.link.report_now.notified()).await;
         }
     }

@@ -52,6 +52,7 @@ impl SharedLag {
             let lag = if member.has_inbox() { 0 } else { member.lag(&group) };
             *lags.entry(group).or_default() += lag;
         }
+
         gauge!(TOTAL_LAG).set(gauge_value(lags.values().sum()));
         let mut named = self.group_gauges.lock();
         for group in lags.keys() {
@@ -59,6 +60,7 @@ impl SharedLag {
                 named.insert(group.clone(), gauge!(GROUP_LAG, "group" => group.to_string()));
             }
         }
+
         for (group, gauge) in named.iter() {
             gauge.set(gauge_value(lags.get(group).copied().unwrap_or(0)));
         }
@@ -67,12 +69,14 @@ impl SharedLag {
     async fn lags_in_inboxes(&self) -> BTreeMap<Arc<str>, usize> {
         let mut lags = BTreeMap::new();
         let Some(log) = self.inboxes.log() else { return lags };
+
         let behind = |after: &str| Query::Filters {
             prefix: SHARE_PREFIX.to_owned(),
             after: after.to_owned(),
             limit: FILTER_BATCH,
             member_limit: u32::MAX,
         };
+
         for group in log.groups() {
             let mut query = behind("");
             while let Some(InboxQueryResponse::Filters(filters)) = query_if_leader(&**log, group, &query)
@@ -86,6 +90,7 @@ impl SharedLag {
                 tokio::task::yield_now().await;
             }
         }
+
         lags
     }
 }

@@ -43,6 +43,7 @@ impl Inboxes {
         else {
             return Err(StatusError::NoQuorum.into());
         };
+
         let total = sessions.first().ok_or(ControlError::NoSession)?.messages;
         let request = InboxReadRequest {
             reader: Reader::Client(client_id.clone()),
@@ -50,12 +51,14 @@ impl Inboxes {
             max_messages: u32::try_from(limit).unwrap_or(u32::MAX),
             max_bytes: SHOWN_BYTES_MAX,
         };
+
         let pages = log.read(group, index, vec![request]).await.map_err(|_| StatusError::NoQuorum)?;
         let page = pages.into_iter().next().flatten().ok_or(ControlError::NoSession)?;
         let messages = page.items.into_iter().filter_map(|item| {
             let message = Arc::unwrap_or_clone(with_remaining_expiry(item.message?, item.expires_in_ms));
             Some(Arc::new(Message { qos: item.qos, retain: item.retain, ..message }))
         });
+
         Ok(QueuedMessages { messages: messages.collect(), total })
     }
 
@@ -64,8 +67,10 @@ impl Inboxes {
         let asked = log.groups().into_iter().map(|group| list_group_sessions(&**log, group, after.clone(), limit + 1));
         let mut sessions: Vec<_> = try_join_all(asked).await?.into_iter().flatten().collect();
         sessions.sort_unstable_by(|one, other| one.client_id.cmp(&other.client_id));
+
         let more = sessions.len() > limit;
         sessions.truncate(limit);
+
         let next = sessions.last().filter(|_| more).map(|last| last.client_id.clone());
         Ok(SessionPage { sessions, next })
     }
@@ -124,6 +129,7 @@ pub(crate) fn sessions_if_leader(
             page = Some(sessions.into_iter().zip(suspended).collect());
         }
     });
+
     page
 }
 
@@ -166,5 +172,6 @@ async fn list_group_sessions(
         after = Some(last.client_id.clone());
         found.extend(with_drop_counts(log, group, page).await?);
     }
+
     Ok(found)
 }

@@ -32,6 +32,7 @@ impl GroupReaders {
                     Ok((_, InboxQueryResponse::NumberRanges(numbers))) => numbers,
                     _ => Vec::new(),
                 };
+
                 for (position, (session, placed)) in sessions.iter().zip(placed).enumerate() {
                     session.resolve_barriers(placed, numbers.get(position).map_or(0, |numbers| numbers.end));
                 }
@@ -74,14 +75,18 @@ impl GroupReaders {
             while self.sessions.lock().is_empty() {
                 self.session_added.notified().await;
             }
+
             let Ok(changed) = self.link.log.wait_for_changes(self.link.id, after).await else {
                 sleep(GROUP_RETRY_DELAY).await;
                 continue;
             };
+
             after = after.max(changed.through);
+
             // Update the last seen log index before notifying the connections, so that a connection that is not
             // registered yet sees the change in its first read.
             self.link.last_seen_index.fetch_max(after.0, Ordering::SeqCst);
+
             let sessions = match changed.attachments {
                 Some(attachments) => self.find(&attachments),
                 None => self.sessions.lock().values().cloned().collect(),

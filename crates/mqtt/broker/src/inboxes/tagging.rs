@@ -42,6 +42,7 @@ impl MessageTagger {
         } else {
             filters.extend(new.iter().map(|filter| (Some(filter.clone()), until)));
         }
+
         self.is_active.store(true, Ordering::Release);
     }
 
@@ -54,6 +55,7 @@ impl MessageTagger {
         {
             return None;
         }
+
         let id = self.next_id(&message.topic)?;
         let mut tagged = message.clone();
         tagged.properties.set_trace_id(id);
@@ -82,8 +84,10 @@ mod tests {
         tagger.start(&["a/+/#".to_owned()], period);
         assert_ne!(tagger.next_id("a/b"), tagger.next_id("a/b"));
         assert_eq!([tagger.next_id("a"), tagger.next_id("b/b")], [None, None]);
+
         tagger.start(&vec!["c".to_owned(); FILTERS_MAX], period);
         assert!(tagger.next_id("b/b").is_some());
+
         tokio::time::advance(period).await;
         assert_eq!(tagger.next_id("a/b"), None);
     }

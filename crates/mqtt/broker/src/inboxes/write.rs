@@ -67,6 +67,7 @@ impl Inboxes {
             // This node has no replica, or one that may not have applied the attach yet.
             _ => log.query(group, query).await.ok().map(|(_, response)| response),
         };
+
         let Some(InboxQueryResponse::HasSubscriptions(Some(index))) = response else { return false };
         let Some(routes) = self.subscriptions.route_announcer() else { return true };
         routes.wait_for_inbox_routes(group, index).await
@@ -103,6 +104,7 @@ impl Inboxes {
         {
             return None;
         }
+
         let incarnation = self.lease.current()?;
         let to = Recipients { shared: vec![filter.clone()], choice, ..Recipients::default() };
         let publish = Publish { message: message.clone(), publisher: None, id, to };

@@ -89,27 +89,33 @@ impl LiveSubscriptions {
             subscription_id: None,
             condition: None,
         };
+
         self.retained.hold_live_messages(&session.connection);
         let unlimited = SubscriptionLimits { per_client: 0, total: usize::MAX };
         self.subscriptions
             .add(&session.connection, &subscription, unlimited)
             .map_err(|_| LiveStreamError::Unavailable)?;
+
         if let Some(announced) = self.subscriptions.announce()
             && timeout(ANNOUNCE_TIMEOUT, announced).await != Ok(true)
         {
             return Err(LiveStreamError::Unavailable);
         }
+
         self.retained.send_for_filter(&session.connection, subscription.filter, subscription.qos, None);
         self.retained.release_live_messages(&session.connection);
+
         let (buffer, mut buffered) = mpsc::channel(BUFFERED_MESSAGES_MAX);
         let free_bytes = Arc::new(Semaphore::new(BUFFERED_BYTES_MAX as usize));
         let mut task = JoinSet::new();
         task.spawn(Forwarder { qos, buffer, free_bytes, dropped: 0 }.run(session));
+
         let events = stream::poll_fn(move |cx| {
             // The stream owns the task, so dropping the stream ends the subscription.
             let _task = &task;
             buffered.poll_recv(cx)
         });
+
         Ok(events.map(|(event, _bytes)| event).boxed())
     }
 
@@ -119,6 +125,7 @@ impl LiveSubscriptions {
         let number = self.registry.next_number();
         let epoch = Epoch(0);
         let account = Account::new("", Role::Client);
+
         let session = ClientSession::new(self.registry.next_number(), client_id.clone(), Arc::from(""));
         let params = AttachParams {
             session_expiry_s: 0,
@@ -127,6 +134,7 @@ impl LiveSubscriptions {
             topic_alias_maximum: 0,
         };
         session.attach(number, epoch, params, self.lease.now());
+
         let params = ConnectionParams {
             number,
             client_id,
@@ -138,6 +146,7 @@ impl LiveSubscriptions {
             session: Arc::new(session),
             keep_alive_s: 0,
         };
+
         let connection = Arc::new(Connection::new(params, self.lease.clone(), self.metrics.clone()));
         Some(OperatorSession { connection, subscriptions: self.subscriptions.clone() })
     }
@@ -168,8 +177,10 @@ impl Forwarder {
                     }
                 }
             }
+
             tokio::task::consume_budget().await;
         }
+
         drop(session);
         let _ = self.buffer.send((LiveEvent::Ended("this node has stopped serving clients".to_owned()), None)).await;
     }
@@ -187,10 +198,12 @@ impl Forwarder {
             }
             false => self.buffer.try_reserve().ok().zip(self.free_bytes.clone().try_acquire_many_owned(bytes).ok()),
         };
+
         let Some((slot, bytes)) = space else {
             self.dropped += 1;
             return;
         };
+
         let mut shown = Message { qos: message.qos.min(self.qos), retain: *retain, ..Message::clone(message) };
         shown.properties.expiry_s = publish.expiry_s;
         slot.send((LiveEvent::Item(shown), Some(bytes)));

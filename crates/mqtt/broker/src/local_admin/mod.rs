@@ -106,6 +106,7 @@ impl LocalAdmin {
             PeerRequest::PolicyImpact(_) | PeerRequest::RevocationImpact(_) => policy_preview::COUNT_TIMEOUT,
             _ => PEER_REQUEST_TIMEOUT,
         };
+
         match (node, &self.peer_client.links) {
             (None, _) => self.handle(request.clone()).await.map_or(PeerCallResult::Refused, PeerCallResult::Replied),
             (Some(node), Some(links)) => call_peer(&**links, node, request, timeout).await,

@@ -38,6 +38,7 @@ impl LocalAdmin {
             proposed: self.admission.with_policies(&proposed.stored),
             probes: &proposed.probes,
         };
+
         let count = async {
             let mut total = self.count_local_sessions(&comparison).await;
             let mut groups = Vec::new();
@@ -49,8 +50,10 @@ impl LocalAdmin {
                     }
                 }
             }
+
             PeerReply::PolicyImpact(total, groups)
         };
+
         timeout(COUNT_TIMEOUT, count).await.unwrap_or(PeerReply::Unavailable)
     }
 
@@ -63,6 +66,7 @@ impl LocalAdmin {
             }
             tokio::task::coop::consume_budget().await;
         }
+
         PeerReply::PolicyImpact(total, Vec::new())
     }
 
@@ -80,8 +84,10 @@ impl LocalAdmin {
                     subscriptions: self.subscriptions.export(session),
                 }));
             }
+
             yield_now().await;
         }
+
         total
     }
 }
@@ -95,6 +101,7 @@ impl Comparison<'_> {
             let page = sessions_if_leader(log, group, after, BATCH_SIZE.into())?;
             let Some((last, _)) = page.last() else { return Some(total) };
             after = Some(last.client_id.clone());
+
             for (session, _) in page.iter().filter(|(session, _)| session.expires_in_ms.is_some()) {
                 let Some(identity) = SessionIdentity::from_bytes(&session.username, &session.identity) else {
                     continue;
@@ -103,6 +110,7 @@ impl Comparison<'_> {
                 let client = Client { id: &session.client_id, identity, migrated_to: None, subscriptions };
                 total.merge(self.impact_on(&client));
             }
+
             yield_now().await;
         }
     }
@@ -116,12 +124,14 @@ impl Comparison<'_> {
             self.new_decision(client, PermissionRequest { qos: probe.qos, retain: probe.retain, ..request })
                 == Some(false)
         };
+
         let loses_connect = self.new_decision(client, PermissionRequest::connect(Some(id), source)) == Some(false);
         let mut impact = PolicyImpact {
             clients_losing_connect: loses_connect.into(),
             clients_losing_publish: self.probes.iter().any(loses_publish).into(),
             ..PolicyImpact::default()
         };
+
         for Subscription { filter, qos, .. } in &client.subscriptions {
             let shared = split_shared(filter).map(|(_, topics)| topics);
             let request = PermissionRequest::subscribe(id, shared.unwrap_or(filter), source);
@@ -131,10 +141,12 @@ impl Comparison<'_> {
                 None => {}
             }
         }
+
         if impact != PolicyImpact::default() {
             impact.clients_affected = 1;
             impact.examples = vec![client.id.clone()];
         }
+
         PolicyImpact { clients_checked: 1, ..impact }
     }
 

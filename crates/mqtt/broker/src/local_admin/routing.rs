@@ -33,6 +33,7 @@ impl LocalAdmin {
         let mut interests = Vec::new();
         let mut bytes = 0;
         let all = announced_routes.len();
+
         for (filter, subscriptions) in announced_routes.into_iter().take(max) {
             let members = match with_members && split_shared(&filter).is_some() {
                 true => self.local_members(&filter),
@@ -40,22 +41,26 @@ impl LocalAdmin {
             };
             bytes += filter.len() + members.iter().map(|member| member.client_id.as_str().len()).sum::<usize>();
             interests.push(LocalInterest { filter, subscriptions, members });
+
             if bytes >= NODE_PAGE_BYTES {
                 break;
             }
         }
+
         let has_more = interests.len() < all;
         PeerReply::Interests { interests, has_more }
     }
 
     fn local_members(&self, whole: &str) -> Vec<LocalMember> {
         let group: Arc<str> = whole.into();
+
         // Each session is inspected separately, without holding the lock of the subscription table.
         let member = |session: Arc<ClientSession>| LocalMember {
             client_id: session.client_id.clone(),
             connected: session.is_connected(),
             lag: u32::try_from(session.lag(&group)).unwrap_or(u32::MAX),
         };
+
         self.subscriptions.members_of(whole, LISTED_MEMBERS_MAX).into_iter().map(member).collect()
     }
 
@@ -69,6 +74,7 @@ impl LocalAdmin {
                 counts.inbox_broadcast += routing.broadcast;
             });
         }
+
         counts
     }
 
@@ -79,6 +85,7 @@ impl LocalAdmin {
         gauge!(BROADCAST_FILTERS).set(counts.broadcast_filters as f64);
         gauge!(IN_INBOXES, "route" => "folded").set(counts.inbox_folded as f64);
         gauge!(IN_INBOXES, "route" => "broadcast").set(counts.inbox_broadcast as f64);
+
         for reason in BroadcastReason::ALL.map(BroadcastReason::name) {
             let count = counts.broadcast.get(reason).map_or(0, |broadcast| broadcast.count);
             gauge!(BROADCAST, "reason" => reason).set(count as f64);

@@ -56,11 +56,13 @@ impl LocalAdmin {
             for (subscription, _) in &subscriptions {
                 scan.count_read(session.client_id.as_str().len() + subscription.filter.len());
             }
+
             states.push((session, subscriptions));
             if scan.is_exhausted() {
                 break;
             }
         }
+
         for (session, subscriptions) in &states {
             for (subscription, is_suspended) in subscriptions {
                 if let Some(rank) = search.rank(session.client_id.as_str(), &subscription.filter) {
@@ -68,6 +70,7 @@ impl LocalAdmin {
                 }
             }
         }
+
         scan.finish(|(session, subscription, is_suspended)| FoundSubscription {
             client_id: session.client_id.clone(),
             filter: subscription.filter.clone(),
@@ -89,6 +92,7 @@ impl LocalAdmin {
                 tokio::task::yield_now().await;
             }
         }
+
         ranking
     }
 
@@ -107,6 +111,7 @@ impl LocalAdmin {
                 scan.add_match((delay_ms, connection.client_id.as_str(), ""), (connection, delay_ms));
             }
         }
+
         scan.finish(|(connection, delay_ms)| {
             let in_flight = connection.with_session(|session| session.map_or(0, |session| session.in_flight_count()));
             let session = &connection.session;

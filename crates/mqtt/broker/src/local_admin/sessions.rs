@@ -48,6 +48,7 @@ impl LocalAdmin {
         if !self.subscriber.charge_subscribe() {
             return Err(ControlError::LimitReached);
         }
+
         match self.server_subscriber.subscribe(&connection, vec![wanted]).await.first() {
             Some(SubscribeResult::Granted { is_new, .. }) => Ok(*is_new),
             Some(SubscribeResult::Refused(ReasonCode::NotAuthorized)) => Err(ControlError::NotAuthorized),
@@ -65,10 +66,12 @@ impl LocalAdmin {
     ) -> Result<bool, ControlError> {
         let session = self.registry.session(client_id);
         let session = session.filter(|session| session.epoch() == epoch).ok_or(ControlError::NoSession)?;
+
         // Without a connection, the session is about to end or to be detached from its inbox.
         let connection = self.connection_with_epoch(client_id, epoch).map_err(|_| UNAVAILABLE)?;
         let removed = self.sessions.unsubscribe(&connection, filter, &[]);
         self.limits.update_subscription_gauge();
+
         if removed && let Some(link) = &session.inbox {
             // Propose an empty operation and wait for it. Its success shows that the preceding unsubscribe is
             // committed.
@@ -78,6 +81,7 @@ impl LocalAdmin {
                 return Err(ControlError::Unavailable { may_have_happened: true });
             }
         }
+
         if removed { Ok(true) } else { Err(ControlError::NotSubscribed) }
     }
 
@@ -86,11 +90,13 @@ impl LocalAdmin {
     pub(super) fn end_local_session(&self, client_id: &ClientId, up_to: Epoch) -> bool {
         let session = self.registry.session(client_id);
         let Some(session) = session.filter(|session| session.epoch() <= up_to) else { return false };
+
         // The claim has already ended in the log, but the feed may not have delivered that yet.
         let connection = self.registry.connection_of(client_id).filter(|connection| connection.epoch <= up_to);
         if let Some(connection) = connection {
             connection.request_close(CloseReason::Kick);
         }
+
         self.sessions.end(&session);
         true
     }
@@ -126,6 +132,7 @@ impl LocalAdmin {
             source: identity.source,
             migrated_to: self.registry.connection_of(client_id).and_then(|connection| connection.migrated_to()),
         });
+
         let reason =
             |one| requester.as_ref().map_or_else(|| "not authorized".to_owned(), |who| who.subscribe_denied(one).why);
         suspended.map(|one| (one.filter.clone(), reason(one))).collect()

@@ -61,6 +61,7 @@ impl LookupQueue {
             Metrics::record_lookups("failed", 1);
             return None;
         }
+
         let (reply, result) = oneshot::channel();
         let sent = self.requests.try_send(LookupRequest { client_id: client_id.clone(), reply: Some(reply) });
         let unsent = sent.err().map(|rejected| (self.requests.clone(), rejected.into_inner()));
@@ -127,6 +128,7 @@ impl LookupWorker {
                 bytes += next.client_id.as_str().len();
                 batch.push(next);
             }
+
             let is_served = self.serve(&mut batch).await;
             *self.queue.bypassed_until.lock() = (!is_served).then(|| Instant::now() + BYPASS_PERIOD);
             if !is_served {
@@ -143,10 +145,12 @@ impl LookupWorker {
             self.counts = HashMap::new();
             self.counting_since = Some(Instant::now());
         }
+
         batch.sort_unstable_by(|one, other| one.client_id.cmp(&other.client_id));
         let incarnation = self.lease.serving().unwrap_or_default();
         let awaited = awaited_count(batch);
         let clients: Vec<_> = batch.chunk_by_mut(|one, other| one.client_id == other.client_id).collect();
+
         let mut ids = Vec::new();
         let mut versions = Vec::new();
         for requests in &clients {
@@ -154,13 +158,16 @@ impl LookupWorker {
             if Mutant::LocationCachedWithoutWatch.is_on() {
                 self.cache.insert(client_id.clone(), incarnation);
             }
+
             let version = self.cache.version(client_id, incarnation);
             if version.is_none() {
                 self.count(client_id, awaited_count(requests));
             }
+
             ids.push(client_id.clone());
             versions.push(version);
         }
+
         let Some(locations) = self.read(&ids).await else { return false };
         Metrics::record_lookups("ok", awaited);
         for ((requests, version), location) in clients.into_iter().zip(versions).zip(locations) {
@@ -171,6 +178,7 @@ impl LookupWorker {
                 let _ = reply.send(location);
             }
         }
+
         true
     }
 
@@ -189,13 +197,16 @@ impl LookupWorker {
         if client_id.as_str().len() > WATCHED_ID_BYTES_MAX {
             return;
         }
+
         if self.counts.len() >= COUNTED_CLIENTS_MAX {
             self.counts.clear();
         }
+
         let count = self.counts.entry(client_id.clone()).or_default();
         if *count < WATCH_THRESHOLD && *count + messages >= WATCH_THRESHOLD {
             let _ = self.busy_clients.try_send(client_id.clone());
         }
+
         *count += messages;
     }
 }

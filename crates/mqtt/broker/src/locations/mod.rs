@@ -65,6 +65,7 @@ impl Locator {
             let worker = LookupWorker::new(resources, partition, cache, (&queue, requests), busy);
             (queue, (worker, watcher))
         };
+
         let (queues, workers) = (0..partitions).map(PartitionId).map(lane).unzip();
         Arc::new(Locator {
             peers: resources.peers.clone(),
@@ -105,6 +106,7 @@ impl Locator {
                 pending.lookups.extend(queue.submit(found.client_id));
             }
         }
+
         pending
     }
 

@@ -56,6 +56,7 @@ impl Watcher {
             watched: BTreeSet::new(),
             watches_max,
         };
+
         (watcher, sender)
     }
 
@@ -74,12 +75,15 @@ impl Watcher {
                     if received == 0 {
                         return;
                     }
+
                     if before == 0 {
                         next_sweep = Instant::now() + SWEEP_INTERVAL;
                     }
+
                     self.watch(busy).await;
                 }
             }
+
             Metrics::record_watches(before, self.watched.len());
             sleep(CHANGE_INTERVAL).await;
         }
@@ -88,6 +92,7 @@ impl Watcher {
     async fn watch(&mut self, mut clients: Vec<ClientId>) {
         clients.truncate(self.watches_max.saturating_sub(self.watched.len()));
         let Some(incarnation) = self.lease.serving().filter(|_| !clients.is_empty()) else { return };
+
         self.watched.extend(clients.iter().cloned());
         if self.store.change_watches(self.partition, incarnation, WatchChange::Add(clients.clone())).await {
             for client_id in clients {
@@ -106,6 +111,7 @@ impl Watcher {
                 false => unused.push(client_id.clone()),
             }
         }
+
         let Some(incarnation) = self.lease.serving() else { return };
         for clients in unused.chunks(CLIENTS_PER_CHANGE_MAX) {
             if !self.store.change_watches(self.partition, incarnation, WatchChange::Remove(clients.to_vec())).await {

@@ -56,9 +56,11 @@ impl ConnectQueue {
             let mut idle_probes = 0;
             self.slots.set_limit(limit);
             self.has_waiter.notified().await;
+
             while idle_probes < IDLE_PROBES {
                 let due = Instant::now() + PROBE_INTERVAL;
                 sleep(PROBE_INTERVAL).await;
+
                 let has_waiter = !self.waiting.lock().is_empty();
                 if due.elapsed() > SCHEDULING_DELAY_MAX {
                     limit = (limit / 2).max(SLOTS_MIN).min(limit);
@@ -66,6 +68,7 @@ impl ConnectQueue {
                 } else if has_waiter {
                     limit = (limit + limit.div_ceil(GROWTH_DIVISOR)).min(self.slots_max);
                 }
+
                 self.slots.set_limit(limit);
                 idle_probes = if has_waiter || self.slots.in_use() > SLOTS_INITIAL { 0 } else { idle_probes + 1 };
             }
@@ -101,6 +104,7 @@ impl ConnectQueue {
                 slot
             }
         };
+
         let mut work = pin!(work);
         tokio::select! {
             biased;
@@ -108,6 +112,7 @@ impl ConnectQueue {
             () = idle => {}
             () = sleep(SLOT_TIMEOUT) => {}
         }
+
         drop(slot);
         Some(work.await)
     }
@@ -139,21 +144,27 @@ mod tests {
         let mut tasks = tokio::task::JoinSet::new();
         let adapted = queue.clone();
         tasks.spawn(async move { adapted.adapt().await });
+
         for queue in vec![queue.clone(); 2000] {
             tasks.spawn(async move {
                 queue.run(latest_start, std::future::pending(), async { sleep(5 * PROBE_INTERVAL).await }).await;
             });
         }
+
         sleep(PROBE_INTERVAL / 2).await;
         assert_eq!(queue.slots.in_use(), SLOTS_INITIAL);
+
         sleep(20 * PROBE_INTERVAL).await;
         assert_eq!(queue.slots.in_use(), 64);
         assert!(!queue.is_short_of_cpu());
+
         for _ in 0..30 {
             tokio::time::advance(PROBE_INTERVAL + 2 * SCHEDULING_DELAY_MAX).await;
         }
+
         assert_eq!(queue.slots.in_use(), SLOTS_MIN);
         assert!(queue.is_short_of_cpu());
+
         sleep(2 * CPU_SHORTAGE_PERIOD).await;
         assert!(!queue.is_short_of_cpu());
     }
@@ -169,6 +180,7 @@ mod tests {
             sleep(CONGESTION_DELAY).await;
             (at_first, queue.is_congested())
         });
+
         assert_eq!((results.iter().flatten().count(), congested), (20, (false, true)));
         assert!(!queue.is_congested());
     }

@@ -193,6 +193,7 @@ impl OverloadControl {
         } else {
             return Ok(());
         };
+
         // A takeover on this node frees as much as it uses.
         if self.registry.connection_of(&request.client_id).is_some() { Ok(()) } else { Err(refusal) }
     }
@@ -223,15 +224,18 @@ impl OverloadControl {
                 self.files.count(SocketKind::Http) + self.files.count(SocketKind::Admin),
             )
         });
+
         let memory = self.memory_shortage().map(|(MemoryUsage { used, limit }, max)| {
             let used = used >> 20;
             let limit = limit >> 20;
             format!("the node uses {used} of {limit} MiB and accepts at most {max} clients; add memory or nodes")
         });
+
         let connects = self.last_busy.lock().filter(|last| last.elapsed() < QUIET_PERIOD).map(|_| {
             "CONNECTs arrive faster than the node completes them, and the excess is rejected; check CPU and disk latency"
                 .to_owned()
         });
+
         [("open_files", files), ("memory", memory), ("connects", connects)]
             .into_iter()
             .filter_map(|(subject, message)| Some(Alarm::about(AlarmKind::Overloaded, subject, message?)))

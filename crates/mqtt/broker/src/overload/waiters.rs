@@ -81,8 +81,10 @@ mod tests {
             waiters.add(now);
             waiters.record_start(now);
         }
+
         waiters.remove(first);
         assert!(waiters.is_congested(now));
+
         waiters.record_start(now);
         assert!(!waiters.is_congested(now));
         assert!(waiters.is_congested(now + THROUGHPUT_WINDOW + Duration::from_millis(1)));

@@ -39,6 +39,7 @@ pub(crate) async fn call_peer(
             return PeerCallResult::NoReply;
         }
     };
+
     answer.map_or_else(
         |why| {
             tracing::debug!(%node, %why, "peer rejected a session request or sent an invalid reply");

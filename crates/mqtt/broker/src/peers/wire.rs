@@ -342,6 +342,7 @@ mod tests {
             subscription_id: None,
             condition: None,
         };
+
         let client_id = || "c".to_owned();
         let requests: [(PeerRequest, &[u8]); 7] = [
             (PeerRequest::Flush { to: NodeId(3) }, &[1, 1, 3]),
@@ -366,10 +367,12 @@ mod tests {
             ),
             (PeerRequest::FlushInboxWrites, &[1, 13]),
         ];
+
         for (request, bytes) in requests {
             assert_eq!(encode(&request).unwrap(), bytes);
             assert_eq!(decode::<PeerRequest>(bytes).unwrap(), request);
         }
+
         let found = Subscription {
             filter: "f".to_owned(),
             qos: QoS::ExactlyOnce,
@@ -378,6 +381,7 @@ mod tests {
             subscription_id: NonZeroU32::new(9),
             condition: None,
         };
+
         let member = LocalMember { client_id: ClientId::new("c").unwrap(), connected: true, lag: 300 };
         let interest = LocalInterest { filter: "f".to_owned(), subscriptions: 1, members: vec![member] };
         let replies: [(PeerReply, &[u8]); 14] = [
@@ -402,10 +406,12 @@ mod tests {
                 &[1, 7, 1, 1, b'f', 1, 1, 1, b'c', 1, 172, 2, 1],
             ),
         ];
+
         for (reply, bytes) in replies {
             assert_eq!(encode(&reply).unwrap(), bytes);
             assert_eq!(decode::<PeerReply>(bytes).unwrap(), reply);
         }
+
         assert!(decode::<PeerRequest>(&[2, 1, 3]).unwrap_err().contains("version 2"));
         assert!(decode::<PeerRequest>(&[]).is_err() && decode::<PeerRequest>(&[1, 77]).is_err());
     }
@@ -420,10 +426,12 @@ mod tests {
             (find_idle, &[1, 25, 1, 1, b'f', 1, 1, b'c']),
             (PeerRequest::FindFullSubscriber(vec![client()]), &[1, 26, 1, 1, b'c']),
         ];
+
         for (request, bytes) in requests {
             assert_eq!(encode(&request).unwrap(), bytes);
             assert_eq!(decode::<PeerRequest>(bytes).unwrap(), request);
         }
+
         let backlog = ClientBacklog { messages: 2, bytes: 300, client_id: client(), is_congested: true };
         let [idle_groups, slow_groups] = ["i", "s"].map(|key| BTreeSet::from([Arc::<str>::from(key)]));
         let idle = IdleSubscribers { has_unshared: false, idle_groups, slow_groups };
@@ -432,6 +440,7 @@ mod tests {
             (PeerReply::Backlogs(vec![backlog]), &[1, 17, 1, 2, 172, 2, 1, b'c', 1]),
             (PeerReply::IdleSubscribers(idle), &[1, 18, 0, 1, 1, b'i', 1, 1, b's']),
         ];
+
         for (reply, bytes) in replies {
             assert_eq!(encode(&reply).unwrap(), bytes);
             assert_eq!(decode::<PeerReply>(bytes).unwrap(), reply);

@@ -55,10 +55,12 @@ impl Publisher {
         let Some(incarnation) = self.lease.current() else {
             return PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false });
         };
+
         // The pending messages of an ended incarnation fail, and the source must repeat them before this one.
         if from.incarnation.lock().replace(incarnation).is_some_and(|previous| previous != incarnation) {
             return PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false });
         }
+
         self.metrics.record_received(message);
         let origin =
             SourceOrigin { incarnation, client_id: from.client_id.clone(), retained_version, republished: None };
@@ -84,6 +86,7 @@ impl Publisher {
             let planned = self.exporter.plan(&record, sender.source.map(|endpoint| &**endpoint), if_full);
             return self.continue_with(from, planned, (id, message), acknowledged);
         }
+
         let this = self.clone();
         let from = from.clone();
         let message = message.clone();

@@ -80,6 +80,7 @@ impl QueueCheck {
                 };
                 checks.push(vec![(group, target)]);
             }
+
             checks.extend(recipients.shared.iter().filter_map(|filter| self.member_queues(filter)));
         }
 

@@ -29,8 +29,10 @@ impl Publisher {
 
         self.metrics.record_received(&message);
         self.registry.activity.record_http_publish(&from, &*self.lease);
+
         if !self.admission.may_publish(&from.account, from.client_id.as_str(), &message, from.source) {
             self.metrics.record_dropped(DropReason::NotAuthorized);
+
             let account = &*from.account;
             let client_id = from.client_id.as_str();
             let source = from.source;
@@ -40,12 +42,15 @@ impl Publisher {
                 Requester { admission: &*self.admission, account, client_id, source, migrated_to: None }
                     .publish_denied(&message),
             );
+
             return Err(PublishError::NotAuthorized);
         }
+
         self.admission.charge(1).map_err(|refusal| {
             self.metrics.record_dropped(DropReason::OverQuota);
             PublishError::Quota(refusal)
         })?;
+
         let origin = ConnectionlessOrigin { incarnation, client_id: from.client_id, will: None };
         let sender =
             Sender { account: &from.account, address: Some(from.source), id: Some(from.message_id), source: None };
@@ -54,6 +59,7 @@ impl Publisher {
             // Runs as a task, so that a caller that disconnects cannot leave a message retained but undelivered.
             published => self.publish_tasks.spawn(published.outcome()).await.unwrap_or(PublishOutcome::Failed),
         };
+
         match verdict {
             PublishOutcome::Accepted { matched } => Ok(PublishAccepted { matched }),
             PublishOutcome::NoReceiver => Ok(PublishAccepted { matched: false }),

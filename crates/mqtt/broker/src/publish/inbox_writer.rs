@@ -225,6 +225,7 @@ impl InboxWriter {
                         other.probe.query_pressure(&*other.link.log, other.link.id, &message.topic, started_at, now);
                     pressure = pressure.max(Box::pin(query).await);
                 }
+
                 this.apply_backpressure(started_at, pressure).await;
                 return Ok(());
             }
@@ -239,6 +240,7 @@ impl InboxWriter {
             };
             Err(PublishOutcome::Failed)
         });
+
         PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
     }
 

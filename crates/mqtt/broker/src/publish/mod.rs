@@ -340,6 +340,7 @@ impl Publisher {
                 this.retain_and_route(&from, &message, acknowledged)
             })));
         }
+
         self.retain_and_route(from, message, acknowledged)
     }
 
@@ -495,12 +496,14 @@ impl Publisher {
                     if let Some(backpressure_wait) = backpressure_wait {
                         backpressure_wait.await;
                     }
+
                     match routed.outcome().await {
                         PublishOutcome::Accepted { matched: false } if !reached => Err(PublishOutcome::NoReceiver),
                         PublishOutcome::Accepted { .. } => Ok(()),
                         outcome => Err(outcome),
                     }
                 });
+
                 PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
             }
         }

@@ -27,17 +27,20 @@ impl PermissionCache {
     pub(super) fn may_publish(&self, from: &Connection, message: &Message) -> bool {
         let scope = from.number << 3 | (message.qos as u64) << 1 | u64::from(message.retain);
         let key = Key::new(&message.topic, scope, (self.broker, from.access_version(&*self.admission)));
+
         // The key has neither the address nor the size.
         let is_cacheable = from.migrated_to().is_none() && !exceeds_a_size_rule(&from.account, message);
         if is_cacheable && ALLOWED.with(|allowed| allowed.get(&key)).is_some() {
             return true;
         }
+
         let is_allowed = from.is_allowed_from(|source| {
             self.admission.may_publish(&from.account, from.client_id.as_str(), message, source)
         });
         if is_cacheable && is_allowed {
             ALLOWED.with(|allowed| allowed.insert(key, ()));
         }
+
         is_allowed
     }
 }

@@ -72,6 +72,7 @@ impl PointToPoint {
             if !has_failed || will.qos == QoS::AtMostOnce || is_overdue {
                 return self.count(outcome);
             }
+
             sleep(WILL_RETRY_DELAY).await;
         }
     }
@@ -117,6 +118,7 @@ impl PointToPoint {
             let Ok(found) = self.store.locate(status.partition, vec![client_id.clone()]).await else {
                 return UNREACHABLE;
             };
+
             let nodes = Vec::from_iter(found.first().and_then(|location| location.node));
             if let Some(flushed) = guard.wait_for(&message.topic, nodes)
                 && !flushed.await
@@ -176,9 +178,11 @@ impl PointToPoint {
                 .lock()
                 .deliver_once((number, Receiver::Connection(connection.epoch)), enqueue);
         }
+
         if is_will_id(number) {
             return self.delivery.recent_wills.lock().deliver_once((number, &connection.client_id), enqueue);
         }
+
         // The lock is held until the message is queued, because a duplicate may arrive concurrently.
         connection.recent_message_ids.lock().get_or_insert_default().deliver_once(number, enqueue)
     }

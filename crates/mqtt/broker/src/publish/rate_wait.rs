@@ -99,20 +99,25 @@ mod tests {
     async fn many_waiters_poll_no_more_than_one_and_all_are_served() {
         const WAITING: usize = 100;
         const EVERY_MS: u64 = 3;
+
         let began = Instant::now();
         let admitted = Cell::new(0);
         let asked = Cell::new(0);
+
         // One each time, and what was not taken is saved up.
         let charge = || {
             asked.set(asked.get() + 1);
+
             let due_ms = EVERY_MS * (admitted.get() + 1);
             let passed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             if passed_ms < due_ms {
                 return Err(QuotaRefusal::OverQuota { retry_after_ms: due_ms - passed_ms });
             }
+
             admitted.set(admitted.get() + 1);
             Ok(())
         };
+
         let line = Mutex::new(());
         let waiting =
             (0..WAITING).map(|_| charge_in_order(&line, Some(EVERY_MS), charge, || panic!("nobody is overtaken")));
@@ -128,6 +133,7 @@ mod tests {
             refused.set(refused.get() + 1);
             Err(if refused.get() == 1 { QuotaRefusal::NoGrant } else { QuotaRefusal::OverQuota { retry_after_ms: 1 } })
         };
+
         charge_in_order(&Mutex::new(()), None, charge, || owed.set(owed.get() + 1)).await;
         assert_eq!((refused.get(), owed.get()), (2 + FAILED_CHARGES_MAX, 1));
     }

@@ -112,20 +112,24 @@ impl Republisher {
         if publisher.lease.has_ended(self.origin.incarnation) {
             return Err(UNAVAILABLE.into());
         }
+
         let hop = Hop::take(self.sink.clone(), Arc::make_mut(&mut record.message));
         let id = publisher.enricher.next_id();
         let account = Account::new(&*record.username, Role::Client);
         let message = publisher.enricher.enrich(&record.client_id, &account, &record.message, Some(id)).into_owned();
         let record = Record { id, message, ..record };
+
         let is_routed = mode != RepublishMode::RetainOnly;
         let planned = match is_routed && !self.skips_rules && publisher.exporter.wants(&record.message.topic) {
             true => self.plan(hop, &record).await?,
             false => PlannedExports { group: InboxGroup(0), exports: Vec::new() },
         };
+
         if !record.message.retain {
             let retained = ready(Ok(())).boxed();
             return Ok(AdmittedMessage { record, sequence, mode, planned, retained, in_flight: None });
         }
+
         let store = publisher.retained.clone();
         let message = record.message.clone();
         let from = self.origin.client_id.clone();
@@ -133,12 +137,15 @@ impl Republisher {
         if may_reject && publisher.queue_check.is_any_full(&from, &message).await.ok_or(UNAVAILABLE)? {
             return Err(PublishOutcome::QueueFull { may_have_happened: false }.into());
         }
+
         let in_flight = Some(store.in_flight.track(&message.topic));
         let mut retained = async move { store.store_message(&message, from.as_str().into()).await }.boxed();
+
         // The first poll queues the change, which fixes its order.
         if let Some(result) = (&mut retained).now_or_never() {
             retained = ready(result).boxed();
         }
+
         Ok(AdmittedMessage { record, sequence, mode, planned, retained, in_flight })
     }
 
@@ -147,12 +154,14 @@ impl Republisher {
         let message = &record.message;
         let if_full = if message.qos == QoS::AtMostOnce { IfFull::Drop } else { IfFull::Reject };
         let work = exporter.rule_cost(&message.topic) * counted_bytes(message) as usize;
+
         let exporter = exporter.clone();
         let record = record.clone();
         let plan = move || exporter.plan_republished(&hop, &record, if_full).map_err(AdmitError::from);
         if work <= INLINE_RULE_BYTES_MAX {
             return plan();
         }
+
         self.publisher.evaluator.offload(plan).await.unwrap_or(Err(UNAVAILABLE.into()))
     }
 
@@ -167,13 +176,16 @@ impl Republisher {
             Err(PublishOutcome::RetainedLimit) => routed.exceeds_retained_limit = true,
             Err(outcome) => return (PublishProgress::Complete(outcome), routed),
         }
+
         if mode == RepublishMode::RetainOnly {
             return (PublishProgress::Complete(ACCEPTED), routed);
         }
+
         let id_of_copies = (mode == RepublishMode::ExactlyOnce).then(|| message_id(&sequence));
         let republished = Arc::new(Republished { record: sequence, id: id_of_copies, inbox_write: Mutex::new(None) });
         routed.uncommitted = id_of_copies.map(|_| republished.clone());
         self.publisher.metrics.record_received(&message);
+
         let origin = SourceOrigin { republished: Some(republished), ..self.origin.clone() };
         let progress = self.publisher.continue_with(&origin, Some(planned), (id, &message), true);
         (progress.dispatched().await, routed)
@@ -192,9 +204,11 @@ impl Republisher {
                 }
                 None => (None, Vec::new(), None),
             };
+
             let republish = Republish { record, action: RepublishAction::Publish { publish, other_groups } };
             log.propose(group, self.origin.incarnation, Operation::Republish(Box::new(republish)))
         });
+
         OptionFuture::from(proposed).map(move |outcome| match outcome {
             None | Some(Ok(Outcome::Queued(_))) => success,
             Some(_) => PublishOutcome::Failed,

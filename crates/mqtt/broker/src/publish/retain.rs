@@ -46,9 +46,11 @@ impl<O: Origin> RetainedPublish<O> {
             while let Some(relief) = self.publisher.routing_backpressure(self.from.client_id()) {
                 relief.await;
             }
+
             if !acknowledged {
                 return self.queue_unacknowledged().await;
             }
+
             let in_flight = self.in_flight.clone();
             self.queue_acknowledged().await.holding(in_flight)
         });
@@ -171,6 +173,7 @@ impl<O: Origin> RetainedPublish<O> {
                             report_stall.await;
                         }
                     }
+
                     Ok(())
                 })
             }

@@ -179,6 +179,7 @@ impl Publisher {
                 nodes.extend(self.peers.will_recipients(will_topic, from.client_id()).nodes);
             }
         }
+
         guard.wait_for(topic, nodes)
     }
 
@@ -244,6 +245,7 @@ impl Publisher {
             }
             None => self.inboxes.wait_for_capacity(groups.iter().map(|(group, _)| *group).chain(spool_groups)),
         };
+
         if let Some(capacity) = capacity {
             return Unrouted::new(self, from, message).route_after(capacity, turn.cloned());
         }

@@ -19,10 +19,12 @@ pub(super) fn of(username: &str, address: Option<IpAddr>) -> (Arc<str>, Arc<str>
         if *last.username != *username {
             last.username = username.into();
         }
+
         if last.address != address {
             last.address = address;
             last.address_text = address.map(|address| address.to_string()).unwrap_or_default().into();
         }
+
         (last.username.clone(), last.address_text.clone())
     })
 }

@@ -74,33 +74,40 @@ impl SlowSubscribers {
         if topics.is_empty() {
             return (Vec::new(), true);
         }
+
         let with_target = |topic: String| {
             let target = target_client(&topic).and_then(|id| ClientId::new(id).ok());
             (topic, target)
         };
+
         let query = CongestionQuery {
             topics: topics.into_iter().map(with_target).collect(),
             stalled_after_ms: STALLED_AFTER_MS,
         };
+
         let mut all = self.local_congested_topics(&query);
         let stored = self.query_inboxes(Query::CongestedTopics(Box::new(query.clone())));
         let (stored, remote) = join(stored, self.query_peers(PeerRequest::ListCongestedTopics(query))).await;
         let is_complete = stored.len() >= self.inboxes.log().map_or(0, |log| log.groups().len())
             && remote.len() >= self.peer_client.links.as_ref().map_or(0, |links| links.live_peers().len());
+
         for response in stored {
             if let InboxQueryResponse::CongestedTopics(found) = response {
                 all.extend(found);
             }
         }
+
         for reply in remote {
             if let PeerReply::CongestedTopics(found) = reply {
                 all.extend(found);
             }
         }
+
         let mut by_topic = BTreeMap::<String, Vec<_>>::new();
         for one in all {
             by_topic.entry(one.topic).or_default().push((one.client_id, one.pressure));
         }
+
         let merged = by_topic.into_iter().filter_map(|(topic, recipients)| CongestedTopic::of(&topic, recipients));
         (merged.collect(), is_complete)
     }
@@ -113,6 +120,7 @@ impl SlowSubscribers {
             let mut sessions = self.subscriptions.possible_recipients(topic);
             sessions.extend(target.as_ref().and_then(|id| Some(self.registry.connection_of(id)?.session.clone())));
             sessions.retain(|session| !session.has_inbox() && session.is_slow(stalled_after, now));
+
             let congested = sessions.iter().filter_map(|session| {
                 // A wait for the only recipient of a message, or for a shared subscription, delays no other client.
                 let is_one_of_many = target.is_none() && self.subscriptions.share_keys_of(session).is_empty();
@@ -120,8 +128,10 @@ impl SlowSubscribers {
                     session.pressure_on_sinks(has_memory && is_one_of_many && self.may_run_ahead_of(session));
                 (pressure > 0).then(|| (session.client_id.clone(), pressure))
             });
+
             CongestedTopic::of(topic, congested)
         };
+
         query.topics.iter().filter_map(check).collect()
     }
 
@@ -130,7 +140,9 @@ impl SlowSubscribers {
         if topics.is_empty() && watched.is_empty() {
             return Vec::new();
         }
+
         watched.extend(topics.iter().filter_map(|topic| ClientId::new(target_client(topic)?).ok()));
+
         let audience = Audience { topics, clients: watched, stalled_after_ms: STALLED_AFTER_MS };
         let mut backlogs = self.local_backlogs(&audience);
         let query = Query::Backlogs(Box::new(audience.clone()));
@@ -141,17 +153,20 @@ impl SlowSubscribers {
                 backlogs.extend(found);
             }
         }
+
         for reply in remote {
             if let PeerReply::Backlogs(found) = reply {
                 backlogs.extend(found);
             }
         }
+
         backlogs
     }
 
     pub(crate) fn local_backlogs(&self, audience: &Audience) -> Vec<ClientBacklog> {
         let now = self.lease.now();
         let stalled_after = Duration::from_millis(audience.stalled_after_ms);
+
         let listed = audience.clients.iter().filter_map(|id| Some(self.registry.connection_of(id)?.session.clone()));
         let subscribed = audience.topics.iter().flat_map(|topic| self.subscriptions.possible_recipients(topic));
         let congested = subscribed.filter(|session| session.is_slow(stalled_after, now));
@@ -164,6 +179,7 @@ impl SlowSubscribers {
                 is_congested: session.is_slow(stalled_after, now),
             }
         });
+
         ClientBacklog::shortest(backlogs.collect())
     }
 
@@ -202,10 +218,12 @@ impl SlowSubscribers {
         if !self.may_drop {
             return false;
         }
+
         let mut all = self.local_idle(&filters, &slow);
         if all.has_unshared {
             return true;
         }
+
         for reply in self.query_peers(PeerRequest::FindIdleSubscriber { filters, except: slow }).await {
             if let PeerReply::IdleSubscribers(remote) = reply {
                 all.has_unshared |= remote.has_unshared;
@@ -213,6 +231,7 @@ impl SlowSubscribers {
                 all.slow_groups.extend(remote.slow_groups);
             }
         }
+
         // A shared subscription is one consumer, which would lose the messages of its slow member.
         all.has_unshared || !all.idle_groups.is_subset(&all.slow_groups)
     }
@@ -227,9 +246,11 @@ impl SlowSubscribers {
                 && outstanding.messages <= IDLE_MESSAGES_MAX
                 && outstanding.bytes <= IDLE_BYTES_MAX
         };
+
         if self.has_unshared_recipient(filters, is_idle) {
             return IdleSubscribers { has_unshared: true, ..IdleSubscribers::default() };
         }
+
         let connections = slow.iter().filter_map(|id| self.registry.connection_of(id));
         let keys = connections.flat_map(|connection| self.subscriptions.share_keys_of(&connection.session));
         let slow_groups: BTreeSet<_> = keys.collect();

@@ -46,6 +46,7 @@ pub(super) fn record_match_later<O: Origin>(
         record_on(&connection, &message, matched || is_exported);
         if matched { Ok(()) } else { Err(UNMATCHED) }
     };
+
     progress.after_dispatch(move |progress| {
         // Most messages to a device take the first arm, whose future is much smaller.
         let deliveries = match progress {

@@ -119,6 +119,7 @@ impl<O: Origin> Unrouted<O> {
             if self.follows_abandoned_message() {
                 return;
             }
+
             let progress = match ready {
                 Ok(locations) => self.route(Turn { locations, is_queued: true }).await,
                 Err(outcome) => PublishProgress::Complete(outcome),
@@ -156,6 +157,7 @@ impl<O: Origin> Unrouted<O> {
                         None => publisher.try_route(&from, fields, Some(&turn)).map(Ok),
                     }
                 };
+
                 let routed = publisher.evaluator.run(&message, Some(from.client_id()), attempt).await;
                 match routed {
                     Ok(progress) => return progress,
@@ -192,10 +194,12 @@ impl<O: Origin> Unrouted<O> {
                 }
                 return PublishProgress::Complete(PublishOutcome::Failed);
             }
+
             let turn = match turn {
                 Some(turn) => turn,
                 None => Turn { locations: self.begin_lookups().finish().await, is_queued: false },
             };
+
             self.route(turn).await
         })
     }

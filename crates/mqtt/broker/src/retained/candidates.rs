@@ -22,13 +22,16 @@ impl Candidates {
         if matches!(self, Candidates::NotProbed) {
             *self = store.candidate_partitions(filter).await.map_or(Candidates::All, Candidates::Only);
         }
+
         let Candidates::Only(partitions) = self else { return true };
         let Some(&partition) = partitions.iter().find(|partition| **partition >= position.partition) else {
             return false;
         };
+
         if partition != position.partition {
             *position = RetainedPosition { partition, within: None };
         }
+
         true
     }
 }

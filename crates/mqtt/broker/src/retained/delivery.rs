@@ -126,6 +126,7 @@ impl Retained {
                     None => scheduler.reading.spawn(self.clone().serve_page(request)),
                 };
             }
+
             let released_at = scheduler.held_back.front().map(|(at, _)| *at);
             tokio::select! {
                 command = commands.recv() => match command {
@@ -195,6 +196,7 @@ impl Retained {
     fn start_next_request(&self, scheduler: &mut Scheduler, served: &RetainedRequest) {
         served.connection.session.end_retained_read();
         self.release_live_messages(&served.connection);
+
         let number = served.connection.number;
         match scheduler.waiting_by_connection.get_mut(&number).and_then(VecDeque::pop_front) {
             Some(mut next) => {
@@ -272,10 +274,12 @@ impl Retained {
         // Remove the messages that this subscription must not receive.
         messages
             .retain(|(message, _)| request.connection.passes_read_check(&message.topic, request.qos.min(message.qos)));
+
         if self.subscriptions.is_no_local(&request.connection.session, &request.filter) {
             // The client's own messages are not sent to it (MQTT-3.8.3-3), so no live copy supersedes them.
             messages.retain(|(message, _)| !request.connection.session.is_own_since(request.subscribe, message));
         }
+
         if let Some(condition) = self.subscriptions.condition_of(&request.connection.session, &request.filter) {
             for (message, age) in std::mem::take(&mut messages) {
                 let passes = |fields: &MessageFields<'_>| if_complete(fields, fields.passes(&condition));
@@ -286,6 +290,7 @@ impl Retained {
                 tokio::task::consume_budget().await;
             }
         }
+
         if messages.is_empty() {
             request.record_progress();
         }
@@ -356,9 +361,11 @@ impl Retained {
                 recent.insert(message.topic.as_str());
             }
         }
+
         if recent.is_empty() {
             return None;
         }
+
         if request.first_delayed_at.is_some_and(|at| at.elapsed() >= PREDECESSOR_TIMEOUT) {
             if was_delayed {
                 OrderWait::RetainedPredecessors.record_timeout();
@@ -409,9 +416,11 @@ impl Retained {
             ..Delivery::new(message.clone(), qos, now)
         };
         self.delivery.large_messages.share(&mut delivery);
+
         if delivery.memory_charge.is_none() && session.is_memory_charged() {
             delivery.memory_charge = Some(self.delivery.memory.charge_message(message).charge_delivery());
         }
+
         Ok(match session.deliver_retained(delivery, self.session_limits.memory_queue(&session.username), now)? {
             RetainedOfferResult::Queued => {
                 self.metrics.record_sent(qos);
@@ -520,12 +529,14 @@ impl RetainedRequest {
     /// must be checked again later. A publish is routed and acknowledged shortly after the message is stored.
     pub(super) fn should_await_live(&mut self, age: Duration) -> bool {
         let may_arrive_live = age < LIVE_DELIVERY_WINDOW && age <= self.created_at.elapsed() + ROUTING_ALLOWANCE;
+
         // The wait is bounded even for a topic that is published to continuously.
         let must_wait = may_arrive_live
             && self.awaiting_live_since.get_or_insert_with(Instant::now).elapsed() < LIVE_DELIVERY_WINDOW;
         if must_wait {
             self.retry_delay = RETRY_DELAY;
         }
+
         must_wait
     }
 

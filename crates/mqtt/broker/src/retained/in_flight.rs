@@ -88,11 +88,13 @@ impl InFlight {
     pub(super) async fn delayed<'a>(&self, mut topics: BTreeSet<&'a str>) -> BTreeSet<&'a str> {
         let busy = self.checks.after(self.checks.latest(), self.flush_cluster(false)).await;
         topics.retain(|topic| busy.contains(topic));
+
         // Only the readers of a busy topic wait.
         if !topics.is_empty() && busy.0.is_some() {
             let delayed = self.waits.after(self.waits.latest(), self.flush_cluster(true)).await;
             topics.retain(|topic| delayed.contains(topic));
         }
+
         topics
     }
 
@@ -104,6 +106,7 @@ impl InFlight {
     async fn flush_peers(&self, waits: bool) -> Option<Topics> {
         let mut delayed = Topics::new();
         let Some(links) = self.peers.links.as_deref() else { return Some(delayed) };
+
         let request = PeerRequest::FlushReplaced { to: links.local_node_id(), waits };
         let call = |node| call_peer(links, node, &request, PEER_REQUEST_TIMEOUT);
         for reply in join_all(Vec::from_iter(links.live_peers().into_iter().map(call))).await {
@@ -113,6 +116,7 @@ impl InFlight {
                 PeerCallResult::Replied(_) | PeerCallResult::NoReply => return None,
             }
         }
+
         Some(delayed)
     }
 
@@ -140,9 +144,11 @@ impl InFlight {
                 }
             }
         };
+
         if waits {
             let _ = timeout(LIVE_DELIVERY_WINDOW, delivered).await;
         }
+
         replaced.iter().filter(|key| is_in_flight(key)).map(|(topic, _)| topic.clone()).collect()
     }
 
@@ -176,6 +182,7 @@ mod tests {
             drop(first);
             in_flight.track("stream")
         };
+
         let (delayed, _third) = tokio::join!(in_flight.delayed(["stream"].into()), advance);
         assert!(!delayed.contains("stream"));
     }

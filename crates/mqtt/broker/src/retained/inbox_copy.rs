@@ -24,23 +24,28 @@ impl RetainedRequest {
         if link.group.log.wait_for_capacity(link.group.id).is_some() {
             return Ok(0);
         }
+
         let mut messages = Vec::new();
         for (message, kept_ago) in read.iter().take(COPY_BATCH) {
             let is_overtaken = session.is_superseded(&message.topic);
             if is_overtaken && messages.is_empty() {
                 return Ok(1);
             }
+
             if is_overtaken
                 || kept_ago.is_some_and(|ago| self.should_await_live(ago))
                 || !session.begin_copy(&message.topic)
             {
                 break;
             }
+
             messages.push(message.clone());
         }
+
         if messages.is_empty() {
             return Ok(0);
         }
+
         let attachment = link.attachment;
         let filter = self.filter.clone();
         let partition = self.next.partition;
@@ -51,6 +56,7 @@ impl RetainedRequest {
             Ok(Ok(Outcome::Copied(copied))) => Ok(copied as usize),
             _ => Err(SessionClosed),
         };
+
         session.end_copies(batch.iter().skip(copied.unwrap_or(0)).map(|(message, _)| message.topic.as_str()));
         copied
     }

@@ -164,6 +164,7 @@ impl Retained {
         if let Some(outdated) = self.peer_flush.prepare(filter) {
             self.peer_flush.wait(outdated).await;
         }
+
         let _permit = self.read_permits.acquire().await;
         let mut candidates = Candidates::NotProbed;
         let mut position = RetainedPosition::default();
@@ -174,6 +175,7 @@ impl Retained {
                 _ => return !page.messages.is_empty(),
             }
         }
+
         false
     }
 
@@ -191,6 +193,7 @@ impl Retained {
                     && self.subscriptions.contains(&connection.session, &subscription.filter)
             });
         }
+
         for RequestedSubscription { filter, qos, .. } in filters {
             self.send_for_filter(connection, filter, qos, subscription_id);
         }
@@ -229,7 +232,9 @@ impl Retained {
         if self.store.is_none() {
             return;
         }
+
         self.add_hold(connection);
+
         let permit = self.permits.clone().try_acquire_owned().ok();
         let now = self.lease.now();
         let is_queued = match permit {
@@ -239,6 +244,7 @@ impl Retained {
             }
             None => false,
         };
+
         if !is_queued {
             self.metrics.record_dropped(DropReason::RetainedUnavailable);
             self.release_live_messages(connection);

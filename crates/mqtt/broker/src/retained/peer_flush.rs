@@ -158,6 +158,7 @@ impl PeerFlush {
 
             // The next attempt goes to the nodes that did not confirm, and to the replicas of the remaining wills.
             nodes.clear();
+
             for (node, reply) in live.into_iter().zip(replies) {
                 match reply {
                     PeerCallResult::Replied(PeerReply::RetainedFlushed(led)) => {
@@ -167,11 +168,14 @@ impl PeerFlush {
                     PeerCallResult::Replied(_) | PeerCallResult::NoReply => nodes.extend([node]),
                 }
             }
+
             wills.retain(|partition, _| !self.queued_wills.is_complete(*partition));
             nodes.extend(replicas(&wills));
+
             if nodes.is_empty() {
                 return;
             }
+
             sleep(RETRY_DELAY).await;
         }
     }

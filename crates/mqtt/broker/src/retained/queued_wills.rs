@@ -60,6 +60,7 @@ mod tests {
         wills.record_rejected();
         wills.record_repaired(partition, 0);
         assert!(!wills.is_complete(partition));
+
         wills.record_repaired(partition, wills.rejected_count());
         assert!(wills.is_complete(partition));
     }

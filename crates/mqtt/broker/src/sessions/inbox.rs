@@ -25,6 +25,7 @@ impl Sessions {
         let link = session.inbox.as_ref()?;
         let detach = session.close_inbox(ends)?;
         self.inboxes.groups.get(&link.group.id)?.sessions.lock().remove(&link.attachment);
+
         let ends = matches!(detach, Operation::Detach { expiry_s: 0, .. });
         let accepting = link.qos_2_proposed.lock().clone().filter(|accepting| !accepting.is_cancelled());
         let detached = match accepting {
@@ -36,6 +37,7 @@ impl Sessions {
                 let session = session.clone();
                 let proposed = CancellationToken::new();
                 detaching.lock().insert(session.client_id.clone(), proposed.clone());
+
                 // The guard cancels the token even if this task is dropped when the listener's thread stops, so the
                 // client's next CONNECT never waits forever.
                 let proposed = proposed.drop_guard();
@@ -46,14 +48,17 @@ impl Sessions {
                     drop(proposed);
                     OptionFuture::from(detached).await
                 });
+
                 later.map(drop).boxed()
             }
         };
+
         let subscriptions = self.unregister(session);
         self.limits.update_subscription_gauge();
         if ends {
             self.session_events.report_session_end(session, subscriptions);
         }
+
         Some(detached)
     }
 

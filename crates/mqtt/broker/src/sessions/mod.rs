@@ -132,10 +132,12 @@ impl Sessions {
         if session.has_inbox() {
             return drop(self.detach_from_inbox(session, true));
         }
+
         let loss = session.loss_from_memory(LossReason::SessionDeleted);
         let queued = session.outstanding().messages;
         let orphans = session.end();
         self.metrics.record_loss(loss, queued.saturating_sub(orphans.len()));
+
         let subscriptions = self.unregister(session);
         self.session_events.report_session_end(session, subscriptions);
         self.limits.update_subscription_gauge();
@@ -180,6 +182,7 @@ impl Sessions {
             granted,
             user,
         );
+
         Some(granted)
     }
 

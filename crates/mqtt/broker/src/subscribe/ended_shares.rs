@@ -54,6 +54,7 @@ impl ShareCleanup {
                 self.clean_up(&connection.account.username, filter).await;
             }
         };
+
         if timeout(CLEANUP_TIMEOUT, cleanup).await.is_err() {
             OrderWait::SharedCleanup.record_timeout();
         }
@@ -96,11 +97,13 @@ impl ShareCleanup {
         };
         let (_, InboxQueryResponse::Filters(found)) = log.query(group, query).await.ok()? else { return None };
         let Some(found) = found.into_iter().find(|entry| entry.filter == filter) else { return Some(()) };
+
         for member in found.members {
             if !self.delete_if_user_deleted(&member.client_id).await? {
                 return Some(());
             }
         }
+
         None
     }
 

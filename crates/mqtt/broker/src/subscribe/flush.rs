@@ -42,10 +42,12 @@ impl Flusher<'_> {
         {
             sleep(RETRY_DELAY).await;
         }
+
         tokio::join!(self.inboxes.flush_writes(), self.flush_peers(|_| PeerRequest::FlushInboxWrites));
         let Some(log) = self.inboxes.log() else {
             return;
         };
+
         let log = log.as_ref();
         join_all(log.groups().into_iter().map(|source| flush_relay(log, source, group))).await;
     }
@@ -69,11 +71,13 @@ impl Flusher<'_> {
                 sleep(RETRY_DELAY).await;
             }
         };
+
         let fenced = async {
             while links.live_peers().contains(&node) {
                 sleep(RETRY_DELAY).await;
             }
         };
+
         tokio::select! {
             () = confirmed => {}
             () = fenced => {}

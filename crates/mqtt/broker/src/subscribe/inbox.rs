@@ -42,11 +42,13 @@ impl SubscribeHandler {
             if request.refusal.is_some() || !self.subscriptions.has_identical(session, subscription) {
                 return None;
             }
+
             repeated.push(Subscription::new(subscription, None));
             if copies_retained(request, &SubscribeResult::Granted { qos: subscription.qos, is_new: false }) {
                 copied_filters.push(subscription.filter.clone());
             }
         }
+
         if repeated.is_empty() {
             return None;
         }

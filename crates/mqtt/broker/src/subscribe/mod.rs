@@ -305,6 +305,7 @@ impl SubscribeHandler {
                 keys.push(key);
             }
         }
+
         keys
     }
 
@@ -373,6 +374,7 @@ impl SubscribeHandler {
             Ok(AddedSubscription { is_new, path }) => {
                 paths.into_inbox |= path.into_inbox;
                 paths.out_of_inbox |= path.out_of_inbox;
+
                 let Subscription { ref filter, qos, subscription_id, .. } = *subscription;
                 self.filter_warnings.check(filter);
                 self.session_events.report_subscription_change(
@@ -382,6 +384,7 @@ impl SubscribeHandler {
                     GrantedSubscription { qos, subscription_id },
                     user_properties,
                 );
+
                 SubscribeResult::Granted { qos, is_new }
             }
             Err(AddSubscriptionError::NotAttached) => SubscribeResult::Refused(ReasonCode::UnspecifiedError),

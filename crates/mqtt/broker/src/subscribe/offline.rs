@@ -24,19 +24,24 @@ impl SubscribeHandler {
             self.admission.account_exists(&identity.account)
                 && self.admission.may_subscribe(&identity.account, &session.client_id, filter, *qos, identity.source)
         });
+
         if !is_allowed {
             return Err(ControlError::NotAuthorized);
         }
+
         let previous = session.subscriptions.iter().map(Subscription::from).find(|one| one.filter == *filter);
         self.limits.record_demand(CapacityLimit::Subscriptions, 1);
+
         if previous.is_none() && self.subscriptions.count() >= self.limits.local_subscriptions_max() {
             self.metrics.record_limit_hit("subscriptions");
             return Err(ControlError::LimitReached);
         }
+
         let joins = previous.as_ref().is_none_or(|previous| previous.condition != *condition);
         if let Some(key) = share_key_of(subscription).filter(|_| joins) {
             self.share_cleanup.wait_for_offline_member(&session.username, key).await;
         }
+
         let old_condition = previous.as_ref().and_then(|previous| previous.condition.as_deref());
         if old_condition.is_some_and(|old| replaces_condition(subscription, old)) {
             // The inbox is about to forget the condition before the old one, which messages in flight may still need.
@@ -44,6 +49,7 @@ impl SubscribeHandler {
                 .await
                 .map_err(|_| ControlError::Unavailable { may_have_happened: false })?;
         }
+
         let group = log.group_of(&session.client_id);
         let mut routes = self.new_routes.begin(&session.client_id, Some(group), [subscription], |_| true);
         if let Some(routes) = &mut routes
@@ -51,11 +57,13 @@ impl SubscribeHandler {
         {
             return Err(ControlError::Unavailable { may_have_happened: false });
         }
+
         // The last connection may have ended before all nodes learned that the client has an inbox.
         let invalidated = self.store.invalidate_location(session.client_id.clone());
         if timeout(self.inboxes.change_timeout(), invalidated).await != Ok(true) {
             return Err(ControlError::Unavailable { may_have_happened: false });
         }
+
         let retained = (*qos > QoS::AtMostOnce && split_shared(filter).is_none()).then(RetainedOffset::default);
         let step = InboxMaintenance::Subscribe(Box::new(OfflineSubscribe {
             client_id: session.client_id.clone(),
@@ -63,6 +71,7 @@ impl SubscribeHandler {
             subscription: rollcall_inbox::Subscription::new(subscription, retained),
             subscriptions_max: u32::try_from(self.config.client_filters).unwrap_or(u32::MAX),
         }));
+
         match self.inboxes.propose_maintenance(&session.client_id, step).await? {
             Outcome::Subscribed(index) => {
                 if let Some(routes) = self.subscriptions.route_announcer()

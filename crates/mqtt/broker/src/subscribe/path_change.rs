@@ -78,11 +78,13 @@ impl SubscribeHandler {
                 let latest_end = this.lease.now().plus_ms(u64::try_from(period.as_millis()).unwrap_or(u64::MAX));
                 link.duplicates.lock().start(latest_end);
             }
+
             this.inboxes.tagger.start(&filters, period);
             let tagged = async {
                 this.flusher().flush_peers(|to| PeerRequest::TagMessages { filters, to }).await;
                 this.flusher().flush_inbox(group).await;
             };
+
             this.inboxes.limit_change(tagged).await.is_ok()
         }))
     }
@@ -168,6 +170,7 @@ impl SubscribeHandler {
             if this.inboxes.limit_change(this.flusher().flush_inbox(link.group.id)).await.is_err() {
                 close_after_timeout(&connection);
             }
+
             filters.retain(|filter| !this.subscriptions.contains(&session, filter));
             drop(link.propose(Operation::Unsubscribe(link.attachment, filters)));
             drop(proposed);
@@ -195,6 +198,7 @@ impl<'a> CurrentPaths<'a> {
             .iter()
             .filter(|subscription| subscription.qos > QoS::AtMostOnce)
             .map(|subscription| (subscription.filter.as_str(), subscription));
+
         let direct: Vec<_> = current
             .iter()
             .filter(|subscription| subscription.qos == QoS::AtMostOnce)

@@ -28,6 +28,7 @@ impl SubscribeRequest {
             .iter()
             .find(|(name, _)| name.trim().eq_ignore_ascii_case(WHERE_PROPERTY))
             .map(|(_, text)| text.as_str().into());
+
         let convert = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
             let RequestedSubscription { filter, qos, no_local, retain_as_published, retain_handling } =
                 requested.clone();
@@ -39,6 +40,7 @@ impl SubscribeRequest {
                 may_suspend: false,
             }
         };
+
         filters.iter().map(convert).collect()
     }
 }

@@ -28,6 +28,7 @@ impl ServerSubscriber {
     ) -> Vec<SubscribeResult> {
         // Live messages must follow the retained ones. If this future is dropped, the hold ends by its timeout.
         self.retained.hold_live_messages(connection);
+
         let requests = subscriptions.iter().cloned().map(SubscribeRequest::from).collect();
         let results = self.subscriber.subscribe_admitted(connection, &[], requests).results().await;
         for (Subscription { filter, qos, subscription_id, .. }, result) in subscriptions.into_iter().zip(&results) {
@@ -35,6 +36,7 @@ impl ServerSubscriber {
                 self.retained.send_for_filter(connection, filter, qos, subscription_id);
             }
         }
+
         self.retained.release_live_messages(connection);
         results
     }
@@ -48,6 +50,7 @@ impl ServerSubscriber {
         if subscriptions.is_empty() {
             return Vec::new();
         }
+
         let retain_handling =
             if self.retained.has_spare_capacity() { RetainHandling::AtSubscribe } else { RetainHandling::Never };
         let request =
@@ -60,6 +63,7 @@ impl ServerSubscriber {
                 self.retained.enqueue_request(connection, filter, qos, subscription_id, RetainedPosition::default());
             }
         }
+
         results
     }
 }

@@ -41,10 +41,12 @@ fn matching_filters(inner: &Versioned<Inner>, topic: &str) -> Rc<TopicFilters> {
         let mut filters = TopicFilters::default();
         inner.table.for_each_filter(topic, |filter| filters.plain.push(filter));
         inner.shared.for_each_filter(topic, |filter| filters.shared.push(filter));
+
         let filters = Rc::new(filters);
         if filters.plain.len() + filters.shared.len() <= CACHED_FILTERS_MAX {
             FILTERS.with(|cache| cache.insert(key, filters.clone()));
         }
+
         filters
     })
 }
@@ -79,6 +81,7 @@ pub(crate) fn merge_by_session(matches: &mut MatchedSessions) {
     if matches.len() < 2 {
         return;
     }
+
     matches.sort_by_key(|matched| matched.session.number);
     matches.dedup_by(|matched, kept| {
         let is_same = matched.session.number == kept.session.number;
@@ -136,6 +139,7 @@ impl Subscriptions {
                     matched = true;
                     return;
                 }
+
                 let session = MatchedSession::new(&subscriber.0, options, None);
                 match &options.condition {
                     None => sessions.push(session),
@@ -153,6 +157,7 @@ impl Subscriptions {
                 let Some(name) = inner.groups.name(*group).filter(|name| recipients.includes_group(name)) else {
                     return;
                 };
+
                 match inner.groups.condition(*group) {
                     Some(condition) if !recipients.groups.contains(name) => {
                         conditional_groups.push((*group, condition.clone()))
@@ -172,6 +177,7 @@ impl Subscriptions {
                         .filter(|(_, condition)| check.evaluate_now(condition))
                         .map(|(group, _)| *group),
                 );
+
                 for (session, condition) in conditional {
                     match check.try_evaluate(&condition) {
                         Some(true) => sessions.push(session),
@@ -207,6 +213,7 @@ impl Subscriptions {
                 sessions.extend(inner.groups.sessions_of(name).cloned());
             }
         });
+
         sessions
     }
 
@@ -229,6 +236,7 @@ impl Subscriptions {
             found.extend(inner.groups.name(*group).filter(|name| inner.groups.sessions_of(name).any(&test)).cloned());
             found.len() >= max
         });
+
         found.into_inner()
     }
 
@@ -243,6 +251,7 @@ impl Subscriptions {
         if !self.has_shared_conditions.load(Ordering::SeqCst) {
             return;
         }
+
         let inner = self.inner.read();
         let mut conditions = Vec::new();
         let filters = matching_filters(&inner, topic);
@@ -250,6 +259,7 @@ impl Subscriptions {
             conditions.extend(inner.groups.condition(*group).cloned())
         });
         drop(inner);
+
         for condition in &conditions {
             let _ = check.try_evaluate(condition);
         }
@@ -264,6 +274,7 @@ impl Subscriptions {
                 members.extend(inner.groups.sessions_of(name).filter(|member| member.has_inbox()).cloned());
             }
         });
+
         members
     }
 

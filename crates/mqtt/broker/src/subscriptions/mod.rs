@@ -251,6 +251,7 @@ impl Subscriptions {
         if let Some(SubscriptionOptions { qos, subscription_id, .. }) = inner.suspended.remove(session, filter) {
             return Some(GrantedSubscription { qos, subscription_id });
         }
+
         let options = inner.options(session, filter)?.clone();
         match inner.groups.find(session.number, filter).map(|(key, _)| key.clone()) {
             Some(key) => self.leave_group(inner, session, &key),
@@ -259,6 +260,7 @@ impl Subscriptions {
                 self.routes.release(&mut inner.patterns, session, filter, &options);
             }
         }
+
         Some(GrantedSubscription { qos: options.qos, subscription_id: options.subscription_id })
     }
 
@@ -406,6 +408,7 @@ impl Subscriptions {
         let plain = inner.table.filters_of(&subscriber);
         let plain =
             plain.filter_map(|filter| Some(inner.table.options_of(&subscriber, &filter)?.to_subscription(filter)));
+
         let shared = inner.groups.options_of(session.number);
         let shared = shared.map(|(key, options)| options.to_subscription(split_share_key(key).0.into_owned()));
         let suspended = inner.suspended.of(session).map(|(filter, options)| options.to_subscription(filter.clone()));
@@ -462,6 +465,7 @@ impl Subscriptions {
         if self.inner.read().groups.filters_of(session.number).is_empty() {
             return;
         }
+
         // The write lock serializes this announcement with other changes to the same groups.
         let inner = self.inner.write();
         for group in inner.groups.filters_of(session.number) {
@@ -472,10 +476,12 @@ impl Subscriptions {
     /// Removes all subscriptions of a session and returns their number.
     pub(crate) fn remove_all(&self, session: &Arc<ClientSession>) -> usize {
         let subscriber = Subscriber(session.clone());
+
         // Most devices have no subscriptions, so check before taking the write lock, which blocks all deliveries.
         if self.inner.read().count_of(session) == 0 {
             return 0;
         }
+
         let mut inner = self.inner.write();
         let plain: Vec<String> = inner.table.filters_of(&subscriber).collect();
         for filter in &plain {
@@ -483,11 +489,13 @@ impl Subscriptions {
                 self.routes.release(&mut inner.patterns, session, filter, &options);
             }
         }
+
         inner.table.remove_all(&subscriber);
         let shared = inner.groups.filters_of(session.number).to_vec();
         for key in &shared {
             self.leave_group(&mut inner, session, key);
         }
+
         plain.len() + shared.len() + inner.suspended.remove_all(session)
     }
 

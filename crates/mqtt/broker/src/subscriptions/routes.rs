@@ -33,6 +33,7 @@ impl Routes {
         if !self.scale_out.pattern_routes() {
             return Some(BroadcastReason::Disabled);
         }
+
         match IdPattern::of(session.client_id.as_str(), filter) {
             None if filter.starts_with('$') => Some(BroadcastReason::SystemTopic),
             None => Some(BroadcastReason::NoClientId),

@@ -66,11 +66,13 @@ impl SharedGroups {
                 (self.last_number, true)
             }
         };
+
         let group = self.by_number.entry(number).or_insert_with(|| SharedGroup {
             name: Arc::from(whole),
             members: Vec::new(),
             round_robin_counter: AtomicUsize::new(0),
         });
+
         match group.members.iter_mut().find(|(member, _)| member.number == session.number) {
             Some((_, present)) => *present = options,
             None => {
@@ -79,6 +81,7 @@ impl SharedGroups {
                 self.count += 1;
             }
         }
+
         JoinOutcome { group: number, is_new_group }
     }
 
@@ -90,15 +93,18 @@ impl SharedGroups {
         let place = group.members.iter().position(|(member, _)| member.number == session)?;
         group.members.remove(place);
         self.count -= 1;
+
         if let Some(filters) = self.by_session.get_mut(&session) {
             filters.retain(|present| **present != *whole);
             if filters.is_empty() {
                 self.by_session.remove(&session);
             }
         }
+
         if !group.members.is_empty() {
             return Some(None);
         }
+
         self.by_number.remove(&number);
         self.by_name.remove(whole);
         Some(Some(number))
@@ -175,6 +181,7 @@ impl SharedGroups {
                 false => away += 1,
             }
         }
+
         if held > 0 { (held, false, with_inbox) } else { (away, away > 0, with_inbox) }
     }
 
@@ -223,6 +230,7 @@ impl SharedGroups {
                 if let Some(member) = held.clone().nth(chosen) {
                     return Some(member);
                 }
+
                 index_among(client_hash, count)
             }
         };

@@ -16,10 +16,12 @@ impl Subscriptions {
         let inner = self.inner.read();
         let mut by_reason = self.routes.counts.lock().clone();
         by_reason.insert(Some(BroadcastReason::Shared), inner.groups.len() as u64);
+
         let folded = by_reason.remove(&None).unwrap_or(0);
         let broadcast = by_reason.into_iter().filter(|(_, count)| *count > 0).filter_map(|(reason, count)| {
             Some((reason?.name().to_owned(), BroadcastSubscriptions { count, examples: Vec::new() }))
         });
+
         // A folded filter contains its client's id, so it rarely has another subscriber.
         let broadcast_filters = (inner.table.filter_count() as u64).saturating_sub(folded) + inner.shared.len() as u64;
         RoutingCounts { folded, broadcast: broadcast.collect(), broadcast_filters, ..RoutingCounts::default() }
@@ -31,6 +33,7 @@ impl Subscriptions {
                 shared.add_example(&member.client_id, &split_share_key(key).0);
             }
         }
+
         let mut after = None;
         for _ in 0..SCAN_BATCHES_MAX {
             after = self.scan_for_examples(after.as_ref(), counts);
@@ -53,10 +56,12 @@ impl Subscriptions {
                     broadcast.add_example(&subscriber.0.client_id, &filter);
                 }
             }
+
             if scanned >= SCAN_BATCH {
                 return Some(subscriber.clone());
             }
         }
+
         None
     }
 }

@@ -66,18 +66,22 @@ impl Subscriptions {
         // Policies are evaluated outside the write lock, which blocks all deliveries.
         let mut outdated = self.states(session);
         outdated.retain(|(one, is_suspended)| is_allowed(one) == *is_suspended);
+
         if outdated.is_empty() {
             return Vec::new();
         }
+
         let mut inner = self.inner.write();
         if !session.is_attached_to(connection) {
             return Vec::new();
         }
+
         let mut change = SuspensionChange::default();
         let mut suspended = Vec::new();
         for (one, resumes) in outdated {
             let filter = one.filter.as_str();
             let options = if resumes { inner.suspended.get(session, filter) } else { inner.options(session, filter) };
+
             // A SUBSCRIBE may have changed the QoS, on which the permission depends.
             let Some(options) = options.filter(|options| options.qos == one.qos).cloned() else { continue };
             self.remove_locked(&mut inner, session, filter);
@@ -90,6 +94,7 @@ impl Subscriptions {
                 suspended.push(one);
             }
         }
+
         propose(session, change);
         suspended
     }
@@ -121,9 +126,11 @@ impl Subscriptions {
             && inner.options(session, &subscription.filter).is_none()
             && (max.per_client == 0 || inner.count_of(session) < max.per_client)
             && inner.len() < max.total;
+
         if is_added {
             inner.suspended.insert(session, subscription.filter.clone(), options);
         }
+
         is_added
     }
 

@@ -24,6 +24,7 @@ impl<const N: usize> LoadAverages<N> {
         if seconds <= 0.0 {
             return;
         }
+
         for ((averages, total), earlier) in self.per_minute.iter_mut().zip(totals).zip(self.totals) {
             #[allow(clippy::cast_precision_loss, reason = "far below 2^52")]
             let rate = total.saturating_sub(earlier) as f64 * 60.0 / seconds;
@@ -31,6 +32,7 @@ impl<const N: usize> LoadAverages<N> {
                 *average = rate + (*average - rate) * (-seconds / window_s).exp();
             }
         }
+
         self.sampled_at = now;
         self.totals = totals;
     }

@@ -93,6 +93,7 @@ impl SystemTopics {
         if !filter.starts_with("$SYS/") {
             return;
         }
+
         for (name, value) in self.current_values() {
             let message = Arc::new(system_message(&name, value));
             let passes = |condition| MessageFields::new(&message, None).passes(condition);
@@ -115,6 +116,7 @@ impl SystemTopics {
         let bytes_in = self.sockets.traffic.totals(|counters| &counters.received);
         let bytes_out = self.sockets.traffic.totals(|counters| &counters.sent);
         let online = self.sessions.online_count() as u64;
+
         let offline = self.sessions.offline_count() as u64;
         let retained = self.retained.as_ref().map_or(0, |store| store.count_in_led_partitions());
         let stored = retained + self.inboxes.queued_message_count() as u64;
@@ -139,11 +141,13 @@ impl SystemTopics {
             ("publish/bytes/received", bytes_in.payloads),
             ("publish/bytes/sent", bytes_out.payloads),
         ];
+
         let mut values = vec![
             ("version".to_owned(), format!("rollcall {}", env!("CARGO_PKG_VERSION"))),
             ("uptime".to_owned(), format!("{} seconds", self.started.elapsed().as_secs())),
         ];
         values.extend(numbers.map(|(name, number)| (name.to_owned(), number.to_string())));
+
         let loads: [_; LOAD_COUNTERS] = [
             ("connections", connects),
             ("messages/received", received),
@@ -154,6 +158,7 @@ impl SystemTopics {
             ("bytes/received", bytes_in.packets),
             ("bytes/sent", bytes_out.packets),
         ];
+
         let mut load = self.load.lock();
         load.update(loads.map(|(_, total)| total), self.lease.now());
         values.extend(load.values(loads.map(|(name, _)| name)));

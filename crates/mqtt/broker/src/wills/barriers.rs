@@ -25,15 +25,18 @@ impl Wills {
         if will.qos > QoS::AtMostOnce || Mutant::HeldWillCountsAsDelivered.is_on() {
             return;
         }
+
         let matching = self.subscriptions.matching_sessions(will, &IgnoreConditions, None, &NodeDelivery::plain());
         let sessions = matching.sessions.iter().map(|matched| matched.session.clone());
         let waiting: Vec<_> = sessions
             .chain(self.subscriptions.members_with_inbox(&will.topic))
             .filter_map(|session| Some((session.unordered_qos_0(None)?, session)))
             .collect();
+
         if waiting.is_empty() {
             return;
         }
+
         let in_flight = self.in_flight.begin(client_id);
         let ordered = tokio::time::timeout(PUBLISH_DELAY_MAX, async move {
             let mut delay = FIRST_RETRY_DELAY;
@@ -44,8 +47,10 @@ impl Wills {
                     delay = (delay * 2).min(ORDER_CHECK_INTERVAL_MAX);
                 }
             }
+
             drop(in_flight);
         });
+
         self.publish_tasks.spawn(async move {
             if ordered.await.is_err() {
                 OrderWait::WillBarrier.record_timeout();

@@ -101,6 +101,7 @@ impl FeedCatchUp {
             if reported.iter().all(|reply| matches!(reply, Ok(None))) {
                 return;
             }
+
             end = reported.into_iter().filter_map(|reply| reply.ok().flatten()).chain(end).min();
             if let Some(index) = end {
                 // The cursor must pass the position, and it stops at the end of the entry.
@@ -109,6 +110,7 @@ impl FeedCatchUp {
                     return;
                 }
             }
+
             sleep(RETRY_DELAY).await;
         }
     }

@@ -149,9 +149,11 @@ impl WillFailover {
         dispatch: Dispatch,
     ) -> bool {
         let serving = self.lease.current();
+
         // A follower that is not ready may be reading wills whose clients are back online.
         let may_keep = *self.stopped.lock() != serving && (term.is_some() || *self.ready.lock() == serving);
         let Some(incarnation) = serving.filter(|_| may_keep) else { return !self.live_replicas(partition).is_empty() };
+
         let replica = self.replica(partition);
         let position = entry.position;
         let will = QueuedWill { position, incarnation, in_flight: replica.in_flight.begin(&entry.client_id), dispatch };
@@ -161,14 +163,17 @@ impl WillFailover {
             state.term = term;
             (state.queue.push(position, will, bytes, term), std::mem::replace(&mut state.has_task, true))
         };
+
         match taken {
             Some(will) => replica.dispatch(will),
             None if term.is_some() => replica.changed.notify_one(),
             None => {}
         }
+
         if !had_task {
             self.tasks.spawn(Arc::clone(self).run(partition, replica));
         }
+
         true
     }
 
@@ -201,6 +206,7 @@ impl WillFailover {
                 has_task: false,
                 unconfirmed: Vec::new(),
             };
+
             Arc::new(StandbyReplica {
                 lease: self.lease.clone(),
                 state: Mutex::new(state),
@@ -208,6 +214,7 @@ impl WillFailover {
                 changed: Notify::new(),
             })
         };
+
         Arc::clone(self.replicas.lock().entry(partition).or_insert_with(create))
     }
 
@@ -229,15 +236,19 @@ impl WillFailover {
                 let mut state = replica.state.lock();
                 state.set_incarnation(self.serving_as_replica(partition));
                 state.finish_dispatches(&*self.lease);
+
                 let expired = state.queue.expire(Instant::now());
                 self.metrics.record_loss(Loss::new(LossReason::NoMember, LossSubject::Unknown), expired);
+
                 if state.queue.is_idle() {
                     state.has_task = false;
                     return;
                 }
+
                 let term = state.term;
                 (state.queue.begin_round(term, Instant::now()), state.incarnation)
             };
+
             if let Some(request) = request {
                 let term = request.term;
                 let replies = self.request_all(partition, request).await;
@@ -248,6 +259,7 @@ impl WillFailover {
                     }
                 }
             }
+
             let _ = timeout(ROUND_INTERVAL, replica.changed.notified()).await;
         }
     }

@@ -97,6 +97,7 @@ impl WillGuard for FlushGuard {
         if nodes.is_empty() || (!is_will_topic && self.other_topics_pass.load(Ordering::Relaxed)) {
             return None;
         }
+
         let topic = topic.to_owned();
         Some(Box::pin(async move {
             let limit = if is_will_topic { PUBLISH_DELAY_MAX } else { OTHER_TOPICS_DELAY_MAX };
@@ -107,9 +108,11 @@ impl WillGuard for FlushGuard {
             } else {
                 self.let_other_topics_pass();
             }
+
             if !is_flushed && !is_will_topic {
                 OrderWait::WillBeforePublish.record_timeout();
             }
+
             is_flushed || !is_will_topic
         }))
     }

@@ -69,12 +69,14 @@ impl InboxCatchUp {
     /// The caller sets the timeout.
     pub(super) async fn wait(&self, group: InboxGroup, filters: &[String]) {
         let Some(log) = self.inboxes.log() else { return };
+
         let lookups = Arc::clone(self.lookups.lock().entry(group).or_default());
         let Lookups { rounds, empty_in } = &*lookups;
         let generation = self.generation.load(Ordering::SeqCst);
         if empty_in.load(Ordering::SeqCst) == generation {
             return;
         }
+
         let lookup = async {
             loop {
                 match log.uningested_wills(group).await {
@@ -83,10 +85,12 @@ impl InboxCatchUp {
                 }
             }
         };
+
         let wills = rounds.after(rounds.latest(), lookup).await;
         if wills.is_empty() {
             empty_in.fetch_max(generation, Ordering::SeqCst);
         }
+
         for will in wills.iter() {
             if filters.iter().any(|filter| filter_matches(filter, &will.topic)) {
                 self.ingested.wait_for(log.as_ref(), group, will.partition, will.position).await;

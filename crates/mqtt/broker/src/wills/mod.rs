@@ -122,6 +122,7 @@ impl Wills {
     ) -> Arc<Self> {
         let store = &resources.store;
         let scale_out = &resources.scale_out;
+
         let progress = Arc::new(WillProgress::new(resources.peer_client.clone(), store.clone()));
         let in_flight = InFlightWills::default();
         let catch_up = Arc::new(FeedCatchUp::new(resources, progress.clone()));
@@ -222,9 +223,11 @@ impl Wills {
             let dispatch = move |guard: DispatchGuard| this.dispatch_shared(owner, will, id, guard);
             self.failover.push((partition, entry), term, counted_bytes(message) as usize, Box::new(dispatch))
         };
+
         if term.is_some() {
             self.retain_due(client_id, Some(entry.epoch), message);
         }
+
         let is_sender = if message.qos == QoS::AtMostOnce { has_appended } else { term.is_some() && !is_kept };
         self.deliver_to(client_id, message, id, if is_sender { WillScope::All } else { WillScope::NonShared });
     }
@@ -287,12 +290,14 @@ impl Wills {
                 drop(guards);
             });
         }
+
         let unrouted = &self.delivery.unrouted;
         if unrouted.pending(Some(client_id)).is_none()
             && self.try_deliver(client_id, &MessageFields::inline(message, Some(client_id)), id, &scope).is_some()
         {
             return;
         }
+
         // This is bounded by the number of connections, because each has one will.
         let this = self.clone();
         let owner = client_id.clone();
@@ -315,7 +320,9 @@ impl Wills {
             self.track_until_ordered(client_id, message);
             return Some(());
         }
+
         self.delivery.can_route(&message.topic, fields).then_some(())?;
+
         let spread = if is_will_id(id) {
             self.peers.plan_event_fan_out(&message.topic, client_id, fields)
         } else {
@@ -324,8 +331,10 @@ impl Wills {
         let mut spread = if_complete(fields, spread)?.with_message_id(id).with_publisher(client_id);
         spread.local.client_hash = client_hash;
         spread.local.plain &= matches!(scope, WillScope::All);
+
         let unserved = self.delivery.deliver(message, fields, None, &spread.local, &mut slow).unserved;
         self.track_until_ordered(client_id, message);
+
         let dispatch = |group: UnservedGroup, preferred: Option<(Destination, u64)>| {
             self.shared.enqueue_guarded(
                 message,
@@ -334,9 +343,11 @@ impl Wills {
                 Box::new((self.in_flight.begin(client_id), scope.clone())),
             )
         };
+
         for group in unserved {
             dispatch(unserved_locally(group, client_hash), None);
         }
+
         let direct = Vec::from_iter(
             spread.peers.iter().filter_map(|(node, part)| Some((*node, direct_part(part, message.qos)?))),
         );
@@ -351,9 +362,11 @@ impl Wills {
                 drop(guards);
             });
         }
+
         if message.qos == QoS::AtMostOnce {
             return Some(());
         }
+
         let on_peers = spread.peers.into_iter().map(|(node, part)| (Destination::Peer(node), part.groups));
         let in_inboxes = spread.inboxes.into_iter().map(|(group, to)| (Destination::Inboxes(group), to.shared));
         for (home, groups) in on_peers.chain(in_inboxes) {
@@ -362,6 +375,7 @@ impl Wills {
                 dispatch(UnservedGroup { group, tried: BTreeSet::new(), client_hash }, preferred);
             }
         }
+
         Some(())
     }
 }

@@ -112,6 +112,7 @@ impl NewRoutes {
                 }
             }
         }
+
         if filters.is_empty() || Mutant::SubscribesBehindFeed.is_on() {
             return None;
         }
@@ -151,9 +152,11 @@ impl PendingRoutes {
             if owner.inboxes.limit_change(self.announce()).await != Ok(true) {
                 return Err("it could not be announced to every node");
             }
+
             if owner.inboxes.limit_change(owner.feed_catch_up.clone().read_due_wills()).await.is_err() {
                 return Err("this node lags behind a partition's feed");
             }
+
             owner.retained.peer_flush.include_unread();
         }
 

@@ -136,10 +136,12 @@ mod tests {
             qos: QoS::AtLeastOnce,
             topic: "offline".into(),
         };
+
         let mut recent = RecentWills::default();
         let car = ClientId::new("car").unwrap();
         let start = Instant::now();
         recent.record(&car, will(1), start);
+
         recent.record(&car, will(2), start + RETENTION / 2);
         assert_eq!(recent.latest(&car, start + RETENTION), Some(will(2)));
         assert_eq!(recent.latest(&car, start + RETENTION * 2), None);

@@ -62,6 +62,7 @@ impl Wills {
     fn encode_owner(&self, message: &Message, client_id: &ClientId, account: &Account, source: IpAddr) -> Vec<u8> {
         let mut account = account.clone();
         let mut is_revoked = false;
+
         // Only a refresh changes the rules in a client's credentials, so store their decision on this will, not the
         // rules themselves.
         if let Some(falls_through) = account.own_rules.as_deref().map(CredentialRules::falls_through) {
@@ -71,6 +72,7 @@ impl Wills {
                 payload_bytes: message.payload.len(),
                 ..PermissionRequest::publish(client_id.as_str(), &message.topic, source)
             };
+
             let decision = self.admission.explain(&account, &request);
             if decision.decided_by == DecidedBy::CredentialRules.name() {
                 // A will is stored as its modifier has rewritten it.
@@ -80,16 +82,19 @@ impl Wills {
                 account.superuser = is_allowed;
                 is_revoked = !is_allowed;
             }
+
             // An empty list keeps the default policy from allowing the will.
             let default_applies = falls_through && target_client(&message.topic).is_none();
             account.own_rules = if default_applies { None } else { CredentialRules::compile(&[]).ok().map(Arc::new) };
         }
+
         let identity = SessionIdentity { account: Arc::new(account), source };
         let owner = WillOwner {
             access_version: self.admission.access_version(),
             username: &identity.account.username,
             identity: &identity.to_bytes(),
         };
+
         let mut bytes = postcard::to_extend(&owner, Vec::new()).unwrap_or_default();
         bytes.extend(is_revoked.then_some(REVOKED));
         bytes
@@ -108,6 +113,7 @@ impl Wills {
             let is_denied = is_current && !self.admission.may_publish(&account, client_id.as_str(), &message, source);
             Some(is_denied || is_revoked_by_refresh(&owner) || self.admission.is_deleted(&account))
         });
+
         (is_revoked != Some(true)).then_some(message)
     }
 
@@ -127,11 +133,13 @@ impl Wills {
             let WillOwner { username, identity, .. } = postcard::from_bytes(&owner).ok()?;
             SessionIdentity::from_bytes(username, identity)
         });
+
         // Deleting a user is a request to discard its wills.
         let is_deleted = identity.as_ref().is_some_and(|identity| self.admission.is_deleted(&identity.account));
         let is_lost = !is_deleted && self.publisher.is_guaranteed(client_id, &message);
         self.metrics.record_loss(Loss::of_client(LossReason::WillDenied, client_id).guaranteed_if(is_lost), 1);
         let Some(SessionIdentity { account, source }) = identity else { return };
+
         let client_id = client_id.as_str();
         let denial = match is_deleted {
             true => Denial::new(RefusedAction::Will, "will_denied", Some(&message.topic), ACCOUNT_GONE.into()),
@@ -142,6 +150,7 @@ impl Wills {
             false => Requester { admission: &*self.admission, account: &account, client_id, source, migrated_to: None }
                 .will_denied(&message),
         };
+
         let address = SocketAddr::new(source, 0).to_string();
         let client = DeniedClient { address, client_id: Some(client_id), username: Some(&account.username) };
         self.refusals.record(client, denial.with_consequence("the will was not published"));

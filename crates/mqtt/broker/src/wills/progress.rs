@@ -121,6 +121,7 @@ impl WillProgress {
         let single = async {
             loop {
                 sleep(FLUSH_TIMEOUT).await;
+
                 let _permit = self.single_requests.acquire().await;
                 let client_id = client_id.clone();
                 let topic = topic.to_owned();
@@ -129,6 +130,7 @@ impl WillProgress {
                 }
             }
         };
+
         tokio::select! {
             biased;
             () = self.flush_peers(only, partition, through) => {}
@@ -141,9 +143,11 @@ impl WillProgress {
         loop {
             self.will_due.notified().await;
             sleep(CONFIRM_DELAY).await;
+
             if scale_out.has_filtered_feeds() {
                 return;
             }
+
             let due: Vec<_> = self.partitions.lock().iter().map(|(id, one)| (*id, *one.latest_due.lock())).collect();
             let flushes =
                 join_all(due.into_iter().map(|(partition, through)| self.flush_peers(None, partition, through)));
@@ -174,6 +178,7 @@ impl WillProgress {
                 PeerCallResult::NoReply => !links.live_peers().contains(&node),
             }
         };
+
         let mut nodes = links.live_peers();
         nodes.retain(|node| only.is_none_or(|only| only == *node));
         !join_all(nodes.into_iter().map(confirms)).await.contains(&false)

@@ -142,9 +142,11 @@ impl Wills {
         self.progress.record_due(partition, through);
         self.pending.record_untracked(partition, through);
         self.retained.peer_flush.record_unread(partition, through);
+
         if !self.catch_up.is_needed() {
             self.retained.peer_flush.include_unread();
         }
+
         self.new_routes.record_unread();
     }
 
@@ -180,10 +182,12 @@ impl Wills {
                     complete.push(partition);
                 }
             }
+
             complete.retain(|partition| self.queued_for_store().is_complete(*partition));
             self.retained.flush(None).await;
             complete
         };
+
         timeout(FLUSH_TIMEOUT, flushed).await.ok()
     }
 
@@ -287,6 +291,7 @@ impl Wills {
             {
                 guard.let_other_topics_pass();
             }
+
             return None;
         }
 
@@ -299,6 +304,7 @@ impl Wills {
                     this.wait_until_published(&wills).await;
                     wills.are_published.store(true, Ordering::Relaxed);
                 }
+
                 if must_settle && let Some(unconfirmed) = &wills.unconfirmed {
                     this.wait_until_settled(&wills.client_id, wills.epoch, unconfirmed).await;
                 }

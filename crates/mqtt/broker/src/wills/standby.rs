@@ -66,19 +66,23 @@ impl<W> StandbyQueue<W> {
         if self.is_done(position) || self.waiting.contains_key(&position) {
             return None;
         }
+
         let is_exclusive =
             term == self.confirmed_term && term == Some(self.highest_term) && position > self.contested_through;
         let is_full = self.waiting.len() >= WILLS_MAX || self.bytes >= BYTES_MAX;
+
         // A leader with a full queue risks a duplicate rather than a loss.
         if is_exclusive || (is_full && term.is_some()) {
             self.contested_through = self.contested_through.max(position);
             self.dispatching.insert(position);
             return Some(will);
         }
+
         if !is_full {
             self.bytes += bytes;
             self.waiting.insert(position, Waiting { will, bytes, read_at: Instant::now() });
         }
+
         None
     }
 
@@ -121,6 +125,7 @@ impl<W> StandbyQueue<W> {
         let oldest = self.waiting.iter().take(BATCH_MAX);
         let due = oldest.take_while(|(_, one)| term.is_some() || one.read_at + FOLLOWER_DELAY <= now);
         self.requested = due.map(|(position, _)| *position).collect();
+
         let wanted = self.requested.clone();
         let done = std::mem::take(&mut self.unreported);
         let request = StandbyRequest { from: self.me, term, wanted, done };
@@ -133,6 +138,7 @@ impl<W> StandbyQueue<W> {
         for position in &request.done {
             self.record_done(*position);
         }
+
         let mut reply = StandbyReply { done: Vec::new(), busy: Vec::new(), contested_through: self.contested_through };
         for position in &request.wanted {
             if self.dispatching.contains(position) || (self.me < request.from && self.requested.contains(position)) {
@@ -143,6 +149,7 @@ impl<W> StandbyQueue<W> {
                 self.requested.remove(position);
             }
         }
+
         reply
     }
 
@@ -154,13 +161,16 @@ impl<W> StandbyQueue<W> {
             for position in &reply.done {
                 self.record_done(*position);
             }
+
             for position in &reply.busy {
                 granted.remove(position);
             }
         }
+
         if replies.contains(&None) {
             return Vec::new();
         }
+
         self.confirmed_term = term;
         granted.retain(|position| self.waiting.contains_key(position));
         self.dispatching.extend(granted.iter().copied());
@@ -224,9 +234,11 @@ mod tests {
         let mut follower = Queue::new(NodeId(2));
         assert_eq!((read(&mut leader, 1, Some(1)), read(&mut follower, 1, None)), (None, None));
         assert_eq!(round(&mut leader, Some(1), &mut follower), [1]);
+
         leader.finish(at(1), true);
         assert!(round(&mut leader, Some(1), &mut follower).is_empty());
         assert!(leader.is_idle() && follower.is_idle());
+
         (leader, follower)
     }
 

@@ -58,10 +58,12 @@ impl UnconfirmedWills {
             [will] if will.is_own => Some((client_id.clone(), will.epoch)),
             _ => None,
         };
+
         let settlement = Arc::new(Settlement::default());
         if let Some(key) = &own {
             awaited.0.lock().insert(key.clone(), settlement.clone());
         }
+
         Some(UnconfirmedWills { wills: granted.unconfirmed_wills.clone(), settlement, own, awaited: awaited.clone() })
     }
 
@@ -101,9 +103,11 @@ impl Wills {
         if self.lease.current() != Some(incarnation) {
             return;
         }
+
         let is_kept = entry.transition.will().is_some_and(|will| will.message.qos > QoS::AtMostOnce);
         let this = Arc::clone(self);
         let client_id = entry.client_id.clone();
+
         let epoch = entry.epoch;
         let id = self.id_of(partition, entry);
         let in_flight = self.in_flight.begin(&client_id);
@@ -112,14 +116,17 @@ impl Wills {
                 Some(will) => this.publish_in_order(&client_id, incarnation, &will, TakeoverWill { id, epoch }).await,
                 None => true,
             };
+
             drop(in_flight);
             if !is_kept {
                 return;
             }
+
             let report = match is_done {
                 true => WillReport::Published(client_id.clone(), epoch),
                 false => WillReport::Failed(client_id.clone(), epoch),
             };
+
             let is_applied = this.store.report_will(partition, incarnation, report).await;
             let settlement = this.awaited_reports.0.lock().remove(&(client_id, epoch));
             if let Some(settlement) = settlement {
@@ -150,6 +157,7 @@ impl Wills {
         if wills.own.is_some() {
             let _ = timeout(OWN_REPORT_TIMEOUT, wills.settlement.reported.notified()).await;
         }
+
         let mut interval = FIRST_QUERY_INTERVAL;
         while !wills.is_settled() {
             let Some(reissued) = self.store.reissued_wills(client_id.clone(), claim).await else {
@@ -157,11 +165,14 @@ impl Wills {
                 interval = (interval * 2).min(QUERY_INTERVAL_MAX);
                 continue;
             };
+
             let partition = partition_of(client_id.as_str(), self.store.partition_count());
+
             // The connection's guard knows only the wills before its claim, so it cannot cover later subscribers.
             for ReissuedWill { position, topic, qos, .. } in reissued {
                 self.wait_on_all_nodes(client_id, &DueWill { partition, position, topic: topic.into(), qos }).await;
             }
+
             wills.settlement.is_settled.store(true, Ordering::Release);
         }
     }

@@ -34,6 +34,7 @@ impl Watermark {
                 }
             }
         };
+
         let mut reached = self.reached.subscribe();
         tokio::select! {
             biased;
@@ -58,6 +59,7 @@ mod tests {
             sleep(delay).await;
             Some(at(5))
         };
+
         let wait = |index, limit| timeout(delay * limit, watermark.wait_for(at(index), delay, request));
         let (later, earlier) = tokio::join!(wait(6, 60), wait(5, 2));
         assert!(later.is_err() && earlier.is_ok());

@@ -80,12 +80,15 @@ impl Nodes {
         let store = FakeStore::with_clients_on(NodeId(2));
         let caller = World::build(BrokerConfig::default(), store, extensions(&outward));
         let owner = World::with(extensions(&back));
+
         // The clocks of two nodes are unrelated.
         owner.lease.pass(3_600_000);
         outward.to.set(Arc::downgrade(&owner.broker)).unwrap();
         back.to.set(Arc::downgrade(&caller.broker)).unwrap();
+
         let device = owner.connect("device").await;
         owner.subscribe(&device, TOPIC);
+
         let tasks = JoinSet::from_iter([caller.broker.clone().run_inbox_tasks()]);
         Nodes { caller, owner, outward, device, subscribe_wait_ms: 0, _tasks: tasks }
     }
@@ -125,6 +128,7 @@ impl Nodes {
             subscribe_wait_ms: self.subscribe_wait_ms,
             is_retry: false,
         };
+
         self.caller.broker.data_plane.call_device(&from, &call, timeout).await
     }
 
@@ -165,6 +169,7 @@ async fn a_call_gets_the_user_properties_that_a_publish_would() {
     let added = vec![("site".to_owned(), "north".to_owned())];
     let mut account = Account::new("user0", Role::Client);
     account.device_properties = Some(added.clone().into_boxed_slice());
+
     let received = tokio::select! {
         outcome = nodes.call_as(account) => panic!("{outcome:?}"),
         received = arrived(nodes.device.connection(), 1) => received,
@@ -218,6 +223,7 @@ async fn the_policies_of_both_sides_and_the_quota_apply() {
         assert_eq!(nodes.unreceived_call().await, expected);
         node.admission.forbid(None);
     }
+
     nodes.caller.admission.over_quota.store(true, Ordering::SeqCst);
     assert!(matches!(nodes.unreceived_call().await, Err(CallDenied::Quota(_))));
 }
@@ -226,6 +232,7 @@ async fn the_policies_of_both_sides_and_the_quota_apply() {
 async fn the_quota_does_not_reject_the_reply_to_an_admitted_call() {
     let nodes = Nodes::start().await;
     nodes.owner.admission.over_quota.store(true, Ordering::SeqCst);
+
     let (outcome, ()) = tokio::join!(nodes.call(), async {
         arrived(nodes.device.connection(), 1).await;
         for reply in [message("reply"), correlated("reply", b"earlier"), correlated("reply", b"this")] {
@@ -248,6 +255,7 @@ async fn a_waiting_call_accepts_a_reply_on_another_node_before_the_old_connectio
             tokio::task::yield_now().await;
         }
     };
+
     let outcome = tokio::select! {
         outcome = nodes.call() => outcome,
         () = device => panic!("the new connection was closed"),
@@ -260,6 +268,7 @@ async fn losing_a_node_while_waiting_for_a_subscription_is_not_sent() {
     let mut nodes = Nodes { subscribe_wait_ms: 60_000, ..Nodes::start().await };
     drop(nodes.device);
     nodes.device = nodes.owner.connect("device").await;
+
     let calls = AtomicUsize::new(0);
     nodes.outward.inject(move |has_call| match calls.fetch_add(usize::from(has_call), Ordering::SeqCst) {
         0 => Ok(()),
@@ -288,10 +297,13 @@ async fn a_call_without_a_matching_filter_is_a_finding_until_the_device_subscrib
         let connection = connections.remove(0);
         Vec::from_iter(connection.undelivered.into_iter().map(|one| one.cause))
     };
+
     nodes.owner.broker.subscriber.unsubscribe(nodes.device.connection(), &[TOPIC.to_owned()], &[]).unwrap();
     assert_eq!(nodes.unreceived_call().await, Ok(CallOutcome::NotSent(CallFailure::NotSubscribed)));
+
     nodes.owner.subscribe(&nodes.device, "commands");
     assert_eq!(causes().await, ["not_subscribed"]);
+
     nodes.owner.subscribe(&nodes.device, "+");
     assert_eq!(causes().await, [""; 0]);
 }
@@ -306,6 +318,7 @@ async fn calls_without_an_id_take_turns_and_subscribers_get_their_replies() {
     let device = nodes.device.connection();
     let backend = nodes.owner.connect("backend").await;
     nodes.owner.subscribe(&backend, "reply");
+
     let first_reply = reply_with("first");
     let (first, (second, ())) = tokio::join!(nodes.call_without_id(1, "reply", TIMEOUT), async {
         arrived(device, 1).await;
@@ -318,6 +331,7 @@ async fn calls_without_an_id_take_turns_and_subscribers_get_their_replies() {
             nodes.owner.publish(device, &reply_with("second"));
         })
     });
+
     assert_eq!(first, Ok(CallOutcome::Answered(reply_with("first"))));
     assert_eq!(second, Ok(CallOutcome::Answered(reply_with("second"))));
     assert_eq!(topics(backend.connection()), ["reply"; 3]);
@@ -330,6 +344,7 @@ async fn a_call_without_an_id_waits_a_limited_time_for_the_late_reply_to_the_pre
         let device = nodes.device.connection();
         let (first, _) = tokio::join!(nodes.call_without_id(1, "reply", Duration::from_secs(1)), arrived(device, 1));
         assert_eq!(first, Ok(CallOutcome::Unknown(CallFailure::Timeout)));
+
         let (second, ()) = tokio::join!(nodes.call_without_id(2, "reply", TIMEOUT), async {
             assert!(tokio::time::timeout(Duration::from_secs(1), arrived(device, 1)).await.is_err());
             if !is_reply_lost {
@@ -355,6 +370,7 @@ async fn a_queued_call_without_an_id_is_sent_when_the_wait_for_a_late_reply_ends
             nodes.owner.publish(device, &reply_with("second"));
         })
     });
+
     assert_eq!(second, Ok(CallOutcome::Answered(reply_with("second"))));
 }
 

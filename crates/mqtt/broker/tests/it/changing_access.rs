@@ -15,12 +15,15 @@ async fn a_denied_subscription_is_suspended_until_it_is_allowed_again() {
     let world = World::default();
     let reader = world.connect("r").await;
     let writer = world.connect("w").await;
+
     for filter in ["t", "u", "$share/g/t"] {
         world.subscribe_at(&reader, filter, QoS::AtLeastOnce);
     }
+
     forbid(&world, "t");
     world.broker.access.recheck_all().await;
     assert_eq!(reader.connection().close_reason(), None, "it stays connected");
+
     for topic in ["t", "u"] {
         let verdict = world.publish(writer.connection(), &message_at(topic, QoS::AtMostOnce));
         let expected =
@@ -28,12 +31,16 @@ async fn a_denied_subscription_is_suspended_until_it_is_allowed_again() {
         assert_eq!(verdict, expected, "{topic}");
     }
     assert_eq!(topics(reader.connection()), ["u"]);
+
     let refused = now(world.broker.subscriber.subscribe(reader.connection(), None, &[], &[(requested("t"), None)]));
     assert_eq!(refused, [SubscribeResult::Refused(ReasonCode::NotAuthorized)]);
+
     // Publishing is allowed again, but the subscriptions have not been checked yet.
     forbid(&world, "other");
+
     let publish = || world.publish(writer.connection(), &message_at("t", QoS::AtMostOnce));
     assert_eq!(publish(), PublishOutcome::Accepted { matched: false });
+
     world.broker.access.recheck_all().await;
     publish();
     assert_eq!(topics(reader.connection()), ["t", "t"]);
@@ -45,6 +52,7 @@ async fn a_client_that_loses_connect_permission_is_disconnected() {
     let held = world.connect("a").await;
     world.broker.access.recheck_all().await;
     assert_eq!(held.connection().close_reason(), None);
+
     world.admission.denied.store(true, Ordering::SeqCst);
     world.broker.access.recheck_all().await;
     assert_eq!(held.connection().close_reason(), Some(CloseReason::NotAuthorized));
@@ -56,10 +64,12 @@ async fn the_connections_of_a_deleted_user_are_closed_and_its_sessions_end() {
     let world = World::default();
     let held = world.connect("a").await;
     let writer = world.connect("w").await;
+
     world.subscribe_at(&held, "t", QoS::AtLeastOnce);
     *world.admission.deleted.lock().unwrap() = Some("user0".to_owned());
     world.broker.access.recheck_all().await;
     assert_eq!(held.connection().close_reason(), Some(CloseReason::NotAuthorized));
+
     let mut freed: Vec<_> = world
         .store
         .session_expiries
@@ -68,8 +78,10 @@ async fn the_connections_of_a_deleted_user_are_closed_and_its_sessions_end() {
         .iter()
         .map(|(id, _, expiry_s)| (id.to_string(), *expiry_s))
         .collect();
+
     freed.sort();
     assert_eq!(freed, ["a", "w"].map(|id| (id.to_owned(), 0)));
+
     let verdict = world.publish(writer.connection(), &message_at("t", QoS::AtMostOnce));
     assert_eq!(verdict, PublishOutcome::Accepted { matched: false });
 }
@@ -78,6 +90,7 @@ async fn the_connections_of_a_deleted_user_are_closed_and_its_sessions_end() {
 async fn a_due_will_is_checked_again_unless_this_node_has_older_rules_or_it_has_no_owner() {
     let world = World::default();
     world.admission.version.store(5, Ordering::SeqCst);
+
     let given = Will { message: Message::clone(&message_at("t", QoS::AtLeastOnce)), delay_s: 0 };
     let request = ConnectRequest { will: Some(given.clone()), ..crate::world::request("a") };
     let _held = world.broker.connector.connect(request, crate::world::peer()).await.unwrap();
@@ -85,9 +98,11 @@ async fn a_due_will_is_checked_again_unless_this_node_has_older_rules_or_it_has_
     let published = |will: &Will| world.broker.wills.message_if_authorized(&claim.client_id, will);
     let stored = claim.will.as_ref().unwrap();
     assert_eq!(published(stored).as_ref(), Some(&given.message));
+
     forbid(&world, "t");
     assert_eq!(published(stored), None);
     assert_eq!(published(&given).as_ref(), Some(&given.message), "stored by an earlier release");
+
     world.admission.version.store(4, Ordering::SeqCst);
     assert_eq!(published(stored), Some(given.message), "this node lags");
 }
@@ -104,6 +119,7 @@ async fn a_new_block_rule_rechecks_only_the_connections_that_it_matches() {
         let world = World::default();
         let clients = [world.connect("car").await, world.connect("van").await];
         world.admission.denied.store(true, Ordering::SeqCst);
+
         let (name, excludes, expires_at, remark) = Default::default();
         let rule = BlockRule { name, kind, include: include.to_owned(), excludes, expires_at, remark };
         world.broker.access.recheck_blocked(&rule).await;

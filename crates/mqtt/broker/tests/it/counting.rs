@@ -56,6 +56,7 @@ proptest! {
                     }
                 }
                 prop_assert_eq!(world.broker.sessions.online_count(), current.len());
+
                 for (client, all) in &held {
                     for one in all {
                         let is_current = current.get(client) == Some(&one.connection().epoch().0);
@@ -63,8 +64,10 @@ proptest! {
                     }
                 }
             }
+
             held.clear();
             prop_assert_eq!(world.broker.sessions.online_count(), 0);
+
             Ok(())
         })?;
     }
@@ -78,11 +81,14 @@ async fn b_010_sockets_sockets_before_connack_and_sessions_are_counted_apart() {
     let mut a = world.broker.sockets.open();
     let b = world.broker.sockets.open();
     assert_eq!(counts(), (2, 2, 0));
+
     let held = world.connect("a").await;
     a.mark_admitted();
     assert_eq!(counts(), (2, 1, 1));
+
     drop(b);
     assert_eq!(counts(), (1, 0, 1));
+
     held.release(DisconnectReason::Normal);
     drop(a);
     assert_eq!(counts(), (0, 0, 0));
@@ -95,8 +101,10 @@ async fn b_129_accept_pauses_at_the_limit_of_sockets_awaiting_connack() {
     let b = world.broker.sockets.open();
     let mut waiting = Box::pin(world.broker.sockets.limit_pending(0));
     assert!(crate::world::poll(&mut waiting).is_pending());
+
     a.mark_admitted();
     assert!(crate::world::poll(&mut waiting).is_pending());
+
     drop(b);
     waiting.await;
 }

@@ -34,11 +34,14 @@ async fn a_connection_ends_when_its_credentials_do() {
     let _running = running(&world);
     let lasting = world.connect("lasting").await;
     *world.admission.expires_at_ms.lock().unwrap() = in_ms(3_600_000);
+
     let later = world.connect("later").await;
     *world.admission.expires_at_ms.lock().unwrap() = in_ms(40);
+
     let short = world.connect("short").await;
     assert_eq!(ended(&short).await, ConnectionCommand::Close(CloseReason::AuthenticationExpired));
     assert_eq!((later.connection().close_reason(), lasting.connection().close_reason()), (None, None));
+
     short.release(DisconnectReason::AuthenticationExpired);
 }
 

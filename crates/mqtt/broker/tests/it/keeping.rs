@@ -42,10 +42,13 @@ async fn b_051_a_session_of_expiry_zero_ends_at_a_takeover() {
     let world = World::default();
     let old = world.connect_for("a", true, 0).await;
     world.subscribe_at(&old, "t", QoS::AtLeastOnce);
+
     let new = world.connect_for("a", false, 100).await;
     assert!(!new.session_present());
+
     world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     assert_eq!(topics(new.connection()), [""; 0]);
+
     old.release(DisconnectReason::Takeovered);
     assert_eq!(world.broker.sessions.online_count(), 1);
 }
@@ -57,9 +60,11 @@ async fn a_changed_session_expiry_is_recorded_before_the_release() {
     world.connect_for("kept", true, 100).await.release(DisconnectReason::Normal);
     world.connect_for("none", true, 0).await.release(DisconnectReason::Normal);
     assert!(world.store.session_expiries.lock().unwrap().is_empty(), "as claimed");
+
     let held = world.connect_for("a", true, 100).await;
     let epoch = held.connection().epoch();
     let disconnect = Packet::Disconnect { reason: 0, session_expiry_s: Some(0) };
+
     let mut machine = opened();
     held.connection().with_session(|session| {
         machine.handle(rollcall_session::Event::Packet(disconnect), session, world_time());
@@ -73,12 +78,15 @@ async fn unacknowledged_messages_of_an_ended_session_go_to_another_member() {
     let world = World::default();
     let first = world.connect_for("first", true, 0).await;
     world.subscribe_at(&first, "$share/g/t", QoS::AtLeastOnce);
+
     for _ in 0..3 {
         world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     }
+
     let Some(ConnectionCommand::Send(Outgoing::Publish(publish))) = next(first.connection()) else { panic!() };
     let second = world.connect_for("second", true, 0).await;
     world.subscribe_at(&second, "$share/g/t", QoS::AtLeastOnce);
+
     let acknowledged = Packet::PubAck(publish.packet_id.unwrap());
     let mut machine = opened();
     first.connection().with_session(|session| {
@@ -95,6 +103,7 @@ fn world_time() -> rollcall_types::BootTime {
 /// A connection's machine that is open.
 pub(crate) fn opened() -> rollcall_session::Connection {
     use rollcall_session::{Connect, Connection, Event, Limits};
+
     let mut machine = Connection::new(Limits::default().into(), 1, world_time());
     let connect = Connect {
         protocol: rollcall_types::Protocol::V5,
@@ -111,6 +120,7 @@ pub(crate) fn opened() -> rollcall_session::Connection {
         authentication_data: Vec::new(),
         user_properties: Vec::new(),
     };
+
     machine.handle(Event::Packet(Packet::Connect(Box::new(connect))), None, world_time());
     machine.handle(Event::Admitted { session_present: false }, None, world_time());
     machine

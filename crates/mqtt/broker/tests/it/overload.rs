@@ -19,9 +19,11 @@ async fn a_node_without_files_accepts_only_takeovers_and_quic() {
     let others: Vec<_> = std::iter::from_fn(|| files.try_charge(SocketKind::Client)).collect();
     assert_eq!(world.refused("b").await, ConnectRefusal::OutOfFiles);
     assert_eq!((shortages(&world), world.store.asked()), (vec!["open_files".to_owned()], 1));
+
     let _new = world.connect("a").await;
     let _quic = world.broker.connector.connect(request("q"), Peer { uses_file: false, ..peer().into() }).await.unwrap();
     drop(others);
+
     let _b = world.connect("b").await;
     assert!(shortages(&world).is_empty());
 }
@@ -41,8 +43,10 @@ async fn a_node_that_is_low_on_memory_only_replaces_clients_that_have_left() {
     for number in 0..256 {
         clients.push(world.connect(&number.to_string()).await);
     }
+
     assert_eq!(world.refused("late").await, ConnectRefusal::OutOfMemory);
     assert_eq!(shortages(&world), ["memory"]);
+
     clients.pop().unwrap().release(DisconnectReason::Normal);
     let _late = world.connect("late").await;
 }

@@ -19,8 +19,10 @@ async fn a_claim_without_a_socket_is_released_after_the_grace() {
     let claims = || vec![(id("ghost"), Epoch(7))];
     let waits = ReconcileReport { mismatched: 1, ..ReconcileReport::default() };
     assert_eq!(check_all(&world, claims()), waits);
+
     world.lease.pass(50_000);
     assert_eq!(check_all(&world, claims()), waits);
+
     world.lease.pass(50_000);
     assert_eq!(check_all(&world, claims()).released, 1);
     assert_eq!(world.store.released(), vec![(Epoch(7), DisconnectReason::ConnectionLost)]);
@@ -43,9 +45,11 @@ async fn state_that_is_consistent_within_the_grace_period_is_not_repaired() {
     let held = world.connect("a").await;
     let claims = || vec![(id("a"), held.connection().epoch())];
     assert_eq!(check_all(&world, claims()), ReconcileReport::default());
+
     check_all(&world, vec![]);
     world.lease.pass(60_000);
     assert_eq!(check_all(&world, claims()), ReconcileReport::default(), "the replica caught up");
+
     check_all(&world, vec![]);
     world.lease.pass(60_000);
     assert_eq!(check_all(&world, vec![]).closed, 0, "the grace began anew");
@@ -56,8 +60,10 @@ async fn state_that_is_consistent_within_the_grace_period_is_not_repaired() {
 async fn the_claim_of_an_in_flight_connect_is_not_orphaned() {
     let world = world();
     world.store.hold();
+
     let mut connecting = world.connecting("a");
     assert!(poll(&mut connecting).is_pending());
+
     for _ in 0..3 {
         assert_eq!(check_all(&world, vec![(id("a"), Epoch(1))]), ReconcileReport::default());
         world.lease.pass(100_000);
@@ -71,8 +77,10 @@ async fn a_partial_pass_leaves_other_sockets_alone_and_reports_its_mismatches_fo
     let other = world.connect("b").await;
     let reconciler = &world.broker.reconciler;
     assert_eq!(reconciler.reconcile(vec![id("a")], vec![(id("ghost"), Epoch(7))]).mismatched, 2);
+
     let unsettled = Vec::from_iter(reconciler.unsettled());
     assert_eq!(unsettled, [id("a"), id("ghost")]);
+
     world.lease.pass(100_000);
     assert_eq!(reconciler.reconcile(unsettled, vec![]), ReconcileReport { mismatched: 1, released: 0, closed: 1 });
     assert_eq!(next(other.connection()), None);

@@ -55,6 +55,7 @@ impl World {
             peers: peers.clone(),
             connections: Connections::default(),
         };
+
         let broker = Broker::new(config, dependencies, extensions);
         World { broker, store, lease, admission, peers }
     }
@@ -222,6 +223,7 @@ pub(crate) async fn arrived(connection: &Connection, count: usize) -> Vec<Delive
             other => panic!("{other:?}"),
         }
     }
+
     all
 }
 

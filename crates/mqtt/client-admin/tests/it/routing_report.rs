@@ -17,8 +17,10 @@ fn gauges(world: &World) -> String {
 async fn subscriptions_are_counted_by_reason_until_they_end() {
     let extensions = Extensions::default();
     extensions.scale_out.set_pattern_routes(true);
+
     let world = World::extended(BrokerConfig::default(), extensions);
     *world.store.history.lock().unwrap() = Some(ClaimHistory::default());
+
     let mut clients = Vec::new();
     for n in 0..300 {
         let device = world.connect(&format!("car{n}")).await;
@@ -27,6 +29,7 @@ async fn subscriptions_are_counted_by_reason_until_they_end() {
         }
         clients.push(device);
     }
+
     // The search for examples reaches this client only in its second batch.
     let backend = world.connect("backend").await;
     world.subscribe(&backend, "$share/g/up/#");
@@ -40,6 +43,7 @@ async fn subscriptions_are_counted_by_reason_until_they_end() {
         [("below_threshold", 16, 3), ("no_client_id", 300, 3), ("shared", 1, 1), ("system_topic", 1, 1)]
     );
     assert_eq!(counts.broadcast["system_topic"].examples, [(id("backend"), "$SYS/#".to_owned())]);
+
     let text = gauges(&world);
     for line in [
         "rollcall_subscriptions_folded 284",

@@ -30,6 +30,7 @@ impl CompiledRule {
         if rule.subscriptions.is_empty() {
             return Err(RuleError::new("subscriptions", "must have at least one entry"));
         }
+
         check_max("subscriptions", rule.subscriptions.len(), SUBSCRIPTIONS_PER_RULE_MAX, "entries")?;
         let compiled = rule.subscriptions.iter().enumerate().map(|(at, one)| CompiledSubscription::compile(at, one));
         Ok(CompiledRule { client, subscriptions: compiled.collect::<Result<_, _>>()? })
@@ -46,11 +47,14 @@ impl CompiledSubscription {
             2 => QoS::ExactlyOnce,
             other => return Err(RuleError::new(&field("qos"), format_args!("must be 0, 1 or 2, not {other}"))),
         };
+
         // MQTT-3.8.3-4.
         if subscription.no_local && filter.is_shared() {
             return Err(RuleError::new(&field("no_local"), "is not allowed for a shared subscription"));
         }
+
         let condition = subscription.condition.as_deref();
+
         // Inside a string, a variable would be accepted and compared as literal text.
         if let Some((before, _)) = condition.and_then(|text| text.split_once("${")) {
             let position = before.chars().count() + 1;
@@ -58,7 +62,9 @@ impl CompiledSubscription {
                 format!("at position {position}: a condition cannot contain variables; put them in the filter");
             return Err(RuleError::new(&field("where"), problem));
         }
+
         condition.map(Condition::parse).transpose().map_err(|error| RuleError::new(&field("where"), error))?;
+
         let options = Subscription {
             qos,
             no_local: subscription.no_local,
@@ -66,6 +72,7 @@ impl CompiledSubscription {
             condition: condition.map(Arc::from),
             ..Subscription::default()
         };
+
         Ok(CompiledSubscription { filter, options })
     }
 }
@@ -109,10 +116,12 @@ impl AutoSubscriptionRules {
                 result.skipped += 1;
                 continue;
             };
+
             if seen.insert(filter.clone()) {
                 result.subscriptions.push(Subscription { filter, ..subscription.options.clone() });
             }
         }
+
         result.subscriptions.reverse();
         result
     }

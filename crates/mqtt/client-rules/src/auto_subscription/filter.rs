@@ -20,12 +20,15 @@ impl FilterTemplate {
         check_max(field, text.len(), FILTER_BYTES_MAX, "bytes")?;
         check_mqtt_string(field, text)?;
         check_no_mosquitto_variable(field, text)?;
+
         let template = parse_template(field, text, Variable::parse, VARIABLE_NAMES)?;
         let [sample, other_sample] = ["a", "b"].map(|value| template.render(|_| Some(value)).unwrap_or_default());
         check_topic_filter(&sample).map_err(|error| RuleError::new(field, error))?;
+
         if kind_of(&sample) != kind_of(&other_sample) {
             return Err(RuleError::new(field, "a first level that starts with $ must not contain a variable"));
         }
+
         Ok(FilterTemplate { template, sample })
     }
 
@@ -44,8 +47,10 @@ impl FilterTemplate {
             if filter.len() + text.len() > TOPIC_BYTES_MAX {
                 return None;
             }
+
             filter.push_str(text);
         }
+
         (check_topic_filter(&filter).is_ok() && kind_of(&filter) == kind_of(&self.sample)).then_some(filter)
     }
 }

@@ -36,11 +36,13 @@ impl CompiledActions {
                 "set at least one of message_expiry_interval, response_topic, correlation_data and user_property";
             return Err(RuleError::new("actions", problem));
         }
+
         let expiry_s = actions.message_expiry_interval;
         if let Some(seconds) = expiry_s.filter(|seconds| !(1..=EXPIRY_SECONDS_MAX).contains(seconds)) {
             let problem = format!("must be 1 to {EXPIRY_SECONDS_MAX} seconds, not {seconds}");
             return Err(RuleError::new("actions.message_expiry_interval", problem));
         }
+
         check_max("actions.user_property", actions.user_property.len(), USER_PROPERTIES_PER_RULE_MAX, "entries")?;
         let user_properties = actions.user_property.iter().enumerate().map(|(at, pair)| parse_user_property(at, pair));
         Ok(CompiledActions {
@@ -79,11 +81,13 @@ fn parse_correlation_data(text: &str) -> Result<ActionTemplate, RuleError> {
 fn parse_user_property(index: usize, pair: &UserProperty) -> Result<(ActionTemplate, ActionTemplate), RuleError> {
     let field = format!("actions.user_property[{index}]");
     check_max(&field, pair.key.len() + pair.value.len(), USER_PROPERTY_BYTES_MAX, "bytes")?;
+
     let key_field = format!("{field}.key");
     let value_field = format!("{field}.value");
     if pair.key.is_empty() {
         return Err(RuleError::new(&key_field, "must not be empty"));
     }
+
     check_mqtt_string(&key_field, &pair.key)?;
     check_mqtt_string(&value_field, &pair.value)?;
     Ok((parse(&key_field, &pair.key)?, parse(&value_field, &pair.value)?))
@@ -130,6 +134,7 @@ impl<'a> Renderer<'a> {
         if self.trace_id.is_none() && template.variables().any(|variable| *variable == ActionVariable::TraceId) {
             self.trace_id = Some((self.create_trace_id)());
         }
+
         template.render_truncated(bytes_max, |variable| {
             let value = match variable {
                 ActionVariable::Client(variable) => self.client.resolve(*variable),

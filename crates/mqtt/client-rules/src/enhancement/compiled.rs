@@ -22,6 +22,7 @@ impl CompiledRule {
         check_remark(&rule.remark)?;
         let condition = &rule.condition;
         check_no_mosquitto_variable("condition.topic", &condition.topic)?;
+
         let topic = (condition.topic != ANY).then(|| TopicPattern::parse(&condition.topic));
         Ok(CompiledRule {
             client: ClientMatcher::parse(&condition.client_id, &condition.username)?,
@@ -70,9 +71,11 @@ impl EnhancementRules {
     ) -> Option<MessageProperties> {
         let mut matching = self.rules.iter().filter(|rule| rule.matches(client, topic)).peekable();
         matching.peek()?;
+
         let mut renderer = Renderer::new(client, trace_id);
         let mut expiry_s = None;
         let mut response_topic = None;
+
         let mut correlation_data = None;
         let mut added = AddedUserProperties::default();
         for CompiledRule { actions, .. } in matching {
@@ -82,6 +85,7 @@ impl EnhancementRules {
                 correlation_data.or_else(|| renderer.correlation_data(actions.correlation_data.as_ref()?));
             added.add_rule(actions, &mut renderer);
         }
+
         Some(MessageProperties {
             utf8_payload: properties.utf8_payload,
             expiry_s: expiry_s.or(properties.expiry_s),

@@ -24,11 +24,13 @@ impl AddedUserProperties {
             let has_space = self.bytes < ADDED_USER_PROPERTY_BYTES_MAX;
             let value = has_space.then(|| renderer.user_property_value(&key, value)).flatten();
             self.bytes += value.as_ref().map_or(0, |value| key.len() + value.len());
+
             match value.filter(|_| self.bytes <= ADDED_USER_PROPERTY_BYTES_MAX) {
                 Some(value) => self.pairs.push((key, value)),
                 None => drop(self.skipped.insert(key)),
             }
         }
+
         let count = self.pairs.len() - before;
         self.pairs.rotate_right(count);
     }

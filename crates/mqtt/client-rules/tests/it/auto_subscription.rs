@@ -34,6 +34,7 @@ fn a_matching_client_gets_the_subscriptions_with_their_options() {
         subscription_id: None,
         condition: Some("a".into()),
     };
+
     assert_eq!(rules.subscriptions_for(client("car-1", "")).subscriptions, [expected]);
     assert_eq!(rules.subscriptions_for(client("bus-1", "")), AutoSubscriptions::default());
 }
@@ -66,6 +67,7 @@ fn a_client_cannot_widen_a_filter_or_change_its_kind() {
     ] {
         assert_eq!(filter_for(template, client_id), None, "{template} {client_id:.20}");
     }
+
     assert_eq!(filter_for("$share/${clientid}/$events/#", "g").unwrap(), "$share/g/$events/#");
     assert_eq!(filter_for("$events/${clientid}", "$a/b").unwrap(), "$events/$a/b");
 }

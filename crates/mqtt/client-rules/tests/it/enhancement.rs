@@ -43,11 +43,13 @@ fn the_documented_example_of_tdmq_sets_all_properties_with_one_trace_id() {
         correlation_data: Some(vec![1]),
         user: pairs(&[("trace-id", "own")]),
     };
+
     let mut calls = 0;
     let enhanced = compile([("r", tdmq_example())]).apply(client("c1", ""), "$custom/a", &published, &mut || {
         calls += 1;
         format!("id{calls}")
     });
+
     let expected = MessageProperties {
         expiry_s: Some(360),
         response_topic: Some("replies/devices/c1".into()),
@@ -74,6 +76,7 @@ fn all_patterns_must_match_and_a_miss_does_not_allocate() {
     let none = MessageProperties::default();
     let matches = |id, user, topic| rules.apply(client(id, user), topic, &none, &mut String::new).is_some();
     assert!(matches("car-1", "fleet", "up/eu/car-1/speed"));
+
     let counted = allocation_counter::measure(|| {
         assert!(!matches("bus-1", "fleet", "up/eu/bus-1"));
         assert!(!matches("car-1", "guest", "up/eu/car-1"));
@@ -132,6 +135,7 @@ fn long_values_are_cut_at_a_character_boundary() {
         "correlation_data": "${clientid}",
         "user_property": [{"key": "key", "value": "${clientid}"}],
     });
+
     let id = "温".repeat(20_000);
     let enhanced = apply(&compile([("r", json!({"actions": actions}))]), client(&id, ""), &Default::default());
     assert_eq!(enhanced.response_topic.unwrap(), "温".repeat(256));
@@ -178,6 +182,7 @@ fn an_invalid_rule_is_rejected_with_its_field() {
         let error = rule(json).validate().unwrap_err().to_string();
         assert!(error.starts_with(expected), "{error}");
     }
+
     let largest = actions(json!({"message_expiry_interval": 259_200, "response_topic": "é".repeat(256)}));
     assert_eq!(rule(largest).validate(), Ok(()));
 }

@@ -60,6 +60,7 @@ mod tests {
         let mut waiting = DeferredAcks::default();
         assert!(!waiting.try_defer(&Outgoing::PubRec(id(1), ReasonCode::Success), || true));
         assert!(!waiting.try_defer(&Outgoing::PingResp, || true));
+
         assert!(!waiting.try_defer(&puback(1), || false));
         assert!(waiting.try_defer(&puback(1), || true));
         assert!(waiting.try_defer(&puback(2), || false), "behind the first");

@@ -45,6 +45,7 @@ pub(crate) fn poll_auth_result(
     let Some(Authentication::AwaitingAuthenticator(asked)) = authentication.as_deref_mut() else {
         return Poll::Pending;
     };
+
     let (next, answer) = match ready!(asked.as_mut().poll(cx)) {
         AuthExchangeOutcome::Continue(exchange, data) => {
             (Some(Authentication::AwaitingClient(exchange)), AuthStepResult::Continue(data))
@@ -54,6 +55,7 @@ pub(crate) fn poll_auth_result(
         }
         AuthExchangeOutcome::Refused(refusal) => (None, AuthStepResult::Refused(refusal)),
     };
+
     *authentication = next.map(Box::new);
     Poll::Ready(Event::Authenticated(answer))
 }

@@ -35,9 +35,11 @@ impl<T: Transport> Engine<T> {
             if is_disconnect {
                 held.record_waiting_disconnect();
             }
+
             if self.is_preparing_publish() {
                 held.connection().waiting.set_publishes(true);
             }
+
             held.connection().waiting.set_reading(false);
         }
 
@@ -108,6 +110,7 @@ impl<T: Transport> Engine<T> {
                 let pending_step = self.pending_step.take();
                 let outcomes = std::mem::take(&mut self.pending_outcomes);
                 let broker = self.broker.clone();
+
                 // Remove the socket from the count of open sockets before waiting.
                 drop(self);
                 report_late_outcomes(&broker, &connection, outcomes).await;
@@ -145,11 +148,14 @@ impl<T: Transport> Engine<T> {
         let Some(held) = self.claim.as_ref().filter(|held| held.has_will() || self.is_preparing_publish()) else {
             return;
         };
+
         let connection = held.connection();
         self.closing.ignore_earlier();
+
         if !connection.has_lease() || connection.is_closing() {
             return;
         }
+
         let completed = poll_fn(|cx| {
             while let Some(PendingStep::Publish { steps, receipt, .. }) = self.pending_step.as_deref_mut() {
                 match ready!(Pin::new(&mut *steps).poll(cx)) {
@@ -163,18 +169,22 @@ impl<T: Transport> Engine<T> {
                     }
                 }
             }
+
             while held.has_will() && !self.pending_outcomes.is_empty() {
                 let (receipt, outcome) = ready!(self.pending_outcomes.poll_next(cx));
                 self.broker.publisher.record_late_outcome(connection, receipt, outcome);
             }
+
             Poll::Ready(())
         });
+
         // A takeover or a kick waits for this connection.
         let close_requested = connection.close_requested();
         let stored = async {
             completed.await;
             held.flush_will_topic().await;
         };
+
         tokio::select! {
             biased;
             result = timeout(Duration::from_millis(DRAIN_STALL_TIMEOUT_MS), stored) => {
@@ -193,12 +203,14 @@ impl<T: Transport> Engine<T> {
     /// the socket first.
     async fn release_before_close(&mut self, held: HeldClaim, reason: DisconnectReason) {
         self.closing.ignore_earlier();
+
         let may_wait = held.connection().has_lease()
             && tokio::select! {
                 biased;
                 () = held.route_waiting_messages(reason) => true,
                 () = self.closing.wait() => false,
             };
+
         if let Some(released) = held.release_before_close(reason)
             && may_wait
         {

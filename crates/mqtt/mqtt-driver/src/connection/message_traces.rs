@@ -39,6 +39,7 @@ impl TracedInFlight {
             Packet::PubAckError(packet_id) | Packet::PubRec { packet_id, .. } => (packet_id, TraceEvent::Refused),
             _ => return,
         };
+
         let id = in_flight.remove(&packet_id);
         self.0.take_if(|in_flight| in_flight.is_empty());
         trace(broker, transport, id, event);

@@ -153,6 +153,7 @@ impl<T: Transport> Engine<T> {
                 },
                 Step::End(ending) => return Box::pin(self.finish(ending)).await,
             };
+
             step = self.step(event, self.now());
             self.transport.flush();
         }
@@ -194,16 +195,20 @@ impl<T: Transport> Engine<T> {
         if self.read_ahead.is_some() {
             event = self.prefer_disconnect(event);
         }
+
         if matches!(event, Event::Packet(Packet::Subscribe(_))) {
             self.live_message_hold =
                 self.transport.connection().map(|connection| LiveMessageHold::new(&self.broker, connection));
         }
+
         let step = self.execute_effects(event, now);
+
         // Keep holding back newly published messages while the subscription is announced to other nodes. Retained
         // messages must be sent first, and they are requested only when the SUBACK is sent.
         if !matches!(self.pending_step.as_deref(), Some(PendingStep::Subscribe { .. })) {
             self.live_message_hold = None;
         }
+
         step
     }
 
@@ -211,6 +216,7 @@ impl<T: Transport> Engine<T> {
     /// which is handled before the next effect.
     fn execute_effects(&mut self, event: Event, now: BootTime) -> Step {
         let mut effects = self.handle(event, now);
+
         // Popping from the reversed list keeps the order, and copies less than an iterator does.
         effects.reverse();
         while let Some(effect) = effects.pop() {
@@ -242,12 +248,14 @@ impl<T: Transport> Engine<T> {
                 }
                 Effect::Unsubscribe { packet_id, filters, user } => self.begin_unsubscribe(packet_id, filters, user),
             };
+
             if let Some(event) = next
                 && let step @ (Step::Admit(_) | Step::End(_)) = self.execute_effects(event, now)
             {
                 return step;
             }
         }
+
         Step::Wait
     }
 
@@ -260,6 +268,7 @@ impl<T: Transport> Engine<T> {
             {
                 self.connecting_client = Some(Box::new(ConnectingClient::from(&**connect)));
             }
+
             if self.broker.packet_traces.is_active() {
                 self.tracer().inbound(packet, &self.session);
             }
@@ -271,11 +280,13 @@ impl<T: Transport> Engine<T> {
                     Event::Published { receipt, outcome } => Some((*receipt, *outcome)),
                     _ => None,
                 };
+
                 let mut has_session = false;
                 let effects = connection.with_session(|session| {
                     has_session = session.is_some();
                     self.session.handle(event, session, now)
                 });
+
                 // The session has moved to a newer connection or is being handed over to another node. It still needs
                 // the result of this publish.
                 if let Some((receipt, outcome)) = outcome
@@ -283,6 +294,7 @@ impl<T: Transport> Engine<T> {
                 {
                     self.broker.publisher.record_late_outcome(connection, receipt, outcome);
                 }
+
                 effects
             }
             _ => self.session.handle(event, None, now),
@@ -310,6 +322,7 @@ impl<T: Transport> Engine<T> {
                 Box::pin(tokio::time::sleep(DRAIN_GRACE)).await;
             }
         };
+
         let result = tokio::select! {
             biased;
             result = self.broker.connector.connect_with_account(*request, self.peer.clone(), verified, &rejection) => result,
@@ -371,18 +384,22 @@ impl<T: Transport> Engine<T> {
             // it resends the message.
             return Some(Event::Close(CloseReason::NodeLost));
         }
+
         let is_connack = matches!(outgoing, Outgoing::ConnAck(_));
         match sending::send(&mut self.transport, outgoing) {
             Ok(()) => {
                 if is_connack {
                     self.socket.mark_admitted();
                 }
+
                 if let Outgoing::Publish(publish) = outgoing {
                     self.traced_in_flight.on_publish(&self.broker, &self.transport, publish, TraceEvent::Sent);
                 }
+
                 if self.broker.packet_traces.is_active() {
                     self.tracer().outbound(outgoing);
                 }
+
                 None
             }
             // Ignore the closed socket here: packets that the client sent before closing, especially DISCONNECT, must
@@ -399,9 +416,11 @@ impl<T: Transport> Engine<T> {
                 let Outgoing::Publish(publish) = outgoing else { return Some(Event::ResponseTooLarge) };
                 self.traced_in_flight.on_publish(&self.broker, &self.transport, publish, TraceEvent::TooLarge);
                 record_oversized_delivery(&self.transport, &self.tracer(), &publish.delivery.message);
+
                 if let Some(connection) = self.transport.connection() {
                     connection.discard_oversized(publish);
                 }
+
                 None
             }
         }
@@ -413,6 +432,7 @@ impl<T: Transport> Engine<T> {
         if connection.is_none() {
             self.connecting_client = Some(Box::new(ConnectingClient::from(&start)));
         }
+
         match self.broker.authorizer.begin_authentication(&start, &self.peer, connection) {
             Ok(exchange) => {
                 self.authentication = Some(Authentication::step(exchange, data));

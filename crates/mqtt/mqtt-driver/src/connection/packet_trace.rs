@@ -108,6 +108,7 @@ impl PacketTracer<'_> {
         if let Some(code) = code.filter(|_| is_sent) {
             self.record(false, name, &[], None, || code_summary(code));
         }
+
         self.record(false, "CLOSED", &[], None, || format!("reason={} {why}", ending.reason.name()));
     }
 
@@ -141,12 +142,15 @@ fn connect_summary(connect: &Connect) -> String {
     if *session_expiry_s > 0 {
         let _ = write!(summary, " session_expiry={session_expiry_s}");
     }
+
     if let Some(will) = &connect.will {
         let _ = write!(summary, " will={:?}", will.message.topic);
     }
+
     if let Some(username) = &connect.username {
         let _ = write!(summary, " username={username:?}");
     }
+
     summary + if connect.password.is_some() { " password=(hidden)" } else { "" }
 }
 

@@ -46,6 +46,7 @@ impl<T: Transport> Engine<T> {
     /// Handles all that is ready for a connection whose CONNECT was accepted, and then writes its packets together.
     pub(super) fn poll_batch(&mut self, delivery: &LocalDelivery, cx: &mut Context<'_>) -> Poll<Step> {
         self.transport.check_address();
+
         let (end, was_large) = loop {
             let (end, was_large) = delivery.in_batch(|batch| (self.handle_ready(batch, cx), batch.is_full()));
             self.transport.flush();
@@ -55,17 +56,20 @@ impl<T: Transport> Engine<T> {
                 BatchEnd::ReceivedEnough | BatchEnd::SentEnough | BatchEnd::Idle => break (end, was_large),
             }
         };
+
         let is_idle = matches!(end, BatchEnd::Idle);
         self.transport.update_memory_charge(delivery, cx);
         if let Some(connection) = self.transport.connection() {
             self.broker.publisher.record_waiting(connection, self.has_waiting_publish());
             connection.waiting.set_publishes(self.should_delay_close() && !Mutant::WaitingPublishesNotAwaited.is_on());
+
             // Behind a full backlog, bytes may never be read.
             connection.waiting.confirm_socket_check(|| {
                 !matches!(end, BatchEnd::ReceivedEnough)
                     && (self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_blocked())
                         || !self.transport.has_unread_bytes())
             });
+
             if is_idle && self.deferred_acks.is_empty() {
                 connection.on_output_flushed();
             }
@@ -98,6 +102,7 @@ impl<T: Transport> Engine<T> {
 
         let mut sending = Budget::default();
         let mut receiving = Budget::default();
+
         // The session is polled after a run of messages and acknowledgements, and not between them.
         let mut is_in_run = false;
         let mut has_received = false;
@@ -112,19 +117,23 @@ impl<T: Transport> Engine<T> {
                     Poll::Pending => return BatchEnd::Idle,
                 };
             }
+
             if connection.may_owe_retained() {
                 self.wait_for_retained(&connection, &mut event);
             }
+
             receiving.count_event(event.as_ref());
             has_received |= matches!(event, Some(Event::Packet(_)));
             is_in_run =
                 matches!(event, Some(Event::Packet(Packet::Publish(_) | Packet::PubAck(_)) | Event::Published { .. }));
+
             if let Some(event) = event
                 && let step @ (Step::Admit(_) | Step::End(_)) = self.step(event, batch.now())
             {
                 return BatchEnd::Next(step);
             }
         }
+
         // A flood never leaves the read buffer empty, which must not postpone the deadline of an authentication.
         if has_received
             && self.timer.poll_expired(cx).is_ready()
@@ -132,6 +141,7 @@ impl<T: Transport> Engine<T> {
         {
             return BatchEnd::Next(step);
         }
+
         BatchEnd::ReceivedEnough
     }
 
@@ -139,17 +149,20 @@ impl<T: Transport> Engine<T> {
     fn send_ready(&mut self, connection: &Connection, budget: &mut Budget, cx: &mut Context<'_>) -> Option<Event> {
         self.rearm_timer();
         self.transport.resume_write();
+
         match connection.poll_signal(cx) {
             Poll::Ready(ConnectionSignal::Close(order)) => return Some(Event::Close(order)),
             Poll::Ready(ConnectionSignal::KeepAlive(seconds)) => return Some(Event::KeepAliveChanged(seconds)),
             Poll::Pending => {}
         }
+
         loop {
             // If the connection is closing, leave outgoing packets in the session.
             let is_open = !self.transport.is_closed() && !connection.is_closing();
             let has_room = is_open && !budget.is_spent() && self.transport.poll_write_ready(cx).is_ready();
             let Poll::Ready(outgoing) = &connection.poll_outgoing(cx, has_room) else { return None };
             budget.count_sent(outgoing);
+
             if let Some(event) = self.send(outgoing) {
                 return Some(event);
             }
@@ -182,6 +195,7 @@ impl<T: Transport> Engine<T> {
                 Event::Close(CloseReason::NodeLost)
             }
         };
+
         self.socket.end_client_wait();
         event
     }
@@ -194,39 +208,47 @@ impl<T: Transport> Engine<T> {
         {
             return Poll::Ready(Wakeup::Acknowledge);
         }
+
         if !self.pending_outcomes.is_empty()
             && let Poll::Ready((receipt, outcome)) = self.pending_outcomes.poll_next(cx)
         {
             return Poll::Ready(Wakeup::Event(Event::Published { receipt, outcome }));
         }
+
         if self.authentication.is_some()
             && let Poll::Ready(answer) = poll_auth_result(&mut self.authentication, true, cx)
         {
             return Poll::Ready(Wakeup::Event(answer));
         }
+
         if self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_discarding()) {
             return self.poll_while_paused(cx);
         }
+
         if let Some(first) = &mut self.pending_step {
             if let Poll::Ready(done) = first.poll(cx) {
                 return Poll::Ready(Wakeup::PendingStep(done));
             }
             return self.poll_while_paused(cx);
         }
+
         if let Some(slowed) = &mut self.throttled {
             if slowed.retry_delay.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Wakeup::Retry);
             }
             return self.poll_while_paused(cx);
         }
+
         if self.has_too_many_unsent_responses() || self.pending_outcomes.is_full() || self.deferred_acks.is_full() {
             return self.poll_while_paused(cx);
         }
+
         if self.read_ahead.is_some()
             && let Some(event) = self.next_from_backlog()
         {
             return Poll::Ready(Wakeup::Event(event));
         }
+
         if let Poll::Ready(received) = self.transport.poll_packet(cx) {
             return Poll::Ready(match received {
                 Received::Item(packet) => Wakeup::Event(Event::Packet(packet)),
@@ -235,6 +257,7 @@ impl<T: Transport> Engine<T> {
                 Received::Flushed => Wakeup::PollAgain,
             });
         }
+
         self.end_read_ahead();
         std::task::ready!(self.timer.poll_expired(cx));
         Poll::Ready(Wakeup::Event(match self.buffered_bytes_read_time() {

@@ -63,11 +63,13 @@ impl PendingOutcomes {
                 return self.poll_next(cx);
             }
         };
+
         let receipt = *receipt;
         self.0.pop_front();
         if self.0.is_empty() && self.0.capacity() > IDLE_CAPACITY_MAX {
             self.0 = VecDeque::new();
         }
+
         Poll::Ready((receipt, outcome))
     }
 

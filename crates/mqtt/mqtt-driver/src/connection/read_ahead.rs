@@ -71,6 +71,7 @@ impl Deadlines {
             true => (ORDERLY_DRAIN_TIMEOUT_MS, STALL_TIMEOUT_MS),
             false => (DRAIN_TIMEOUT_MS, DRAIN_STALL_TIMEOUT_MS),
         };
+
         match (self.discarding_since, self.left_at) {
             (Some(since), _) if now.since(since) >= DISCARD_TIMEOUT_MS => Action::CloseLost,
             (None, Some(at)) if now.since(at) >= drain_ms || stalled_ms >= drain_stall_ms => Action::Discard,
@@ -126,20 +127,25 @@ impl<T: Transport> Engine<T> {
         if is_closed_and_empty(transport) && self.read_ahead.as_ref().is_none_or(|ahead| ahead.backlog.is_empty()) {
             return Poll::Ready(self.wakeup_for_close());
         }
+
         // Polling the socket may have ended the write backpressure. No further wakeup follows.
         if was_congested && !transport.has_write_backpressure() {
             return Poll::Ready(Wakeup::PollAgain);
         }
+
         if self.read_ahead.is_some() {
             return self.poll_read_ahead(now, cx);
         }
+
         let start = self.behind_since.get_or_insert(now).plus_ms(START_DELAY_MS);
         let start = self.session.next_deadline().map_or(start, |deadline| deadline.min(start));
+
         // Sending retained messages may need the client's acknowledgements.
         if now < start && !is_closed && !self.awaits_retained() && !self.is_overdue() {
             self.timer.arm_by(start, now);
             return self.timer.poll_expired(cx).map(|()| Wakeup::PollAgain);
         }
+
         self.read_ahead.get_or_insert_default().deadlines.progress_at = now;
         self.session.set_reading_ahead(true);
         self.poll_read_ahead(now, cx)
@@ -217,16 +223,20 @@ impl<T: Transport> Engine<T> {
                 false
             }
         };
+
         if let Some(held) = self.claim.as_ref().filter(|_| backlog.has_disconnect()) {
             held.record_waiting_disconnect();
         }
+
         if is_closed || backlog.has_disconnect() {
             deadlines.left_at.get_or_insert(now);
             deadlines.is_orderly = self.throttled.is_none() && (backlog.has_disconnect() || blocked.is_some());
         }
+
         if awaits_retained && (is_overdue || deadlines.left_at.is_some()) {
             return Poll::Ready(Wakeup::PendingStep(StepResult::WaitCancelled));
         }
+
         let is_discarding = deadlines.discarding_since.is_some();
         let stall_timeout_ms = self.session.extend_to_keep_alive(STALL_TIMEOUT_MS);
         let action = match deadlines.action(blocked.is_some(), stall_timeout_ms, now) {
@@ -237,11 +247,14 @@ impl<T: Transport> Engine<T> {
             Action::Wait if is_closed && self.throttled.is_some() && !is_discarding => Action::Discard,
             action => action,
         };
+
         // The connection ends without a SUBACK anyway, but the publishes behind it need not be lost.
         deadlines.skips_subscriptions |= action == Action::Discard || is_overdue;
+
         if deadlines.skips_subscriptions && self.pending_step.take_if(|step| step.changes_subscriptions()).is_some() {
             return Poll::Ready(Wakeup::PollAgain);
         }
+
         match action {
             Action::Wait => {}
             Action::Discard => {
@@ -252,13 +265,16 @@ impl<T: Transport> Engine<T> {
             Action::CloseLost => return Poll::Ready(Wakeup::Event(Event::ConnectionLost)),
             Action::CloseStalled => return Poll::Ready(Wakeup::Event(Event::Close(CloseReason::QuotaExceeded))),
         }
+
         if deadlines.left_at.is_some() {
             // A keep-alive timeout would publish the will that a waiting DISCONNECT discards.
             self.session.record_activity(now);
         }
+
         if blocked.is_some() || deadlines.left_at.is_some() {
             self.timer.arm_by(now.plus_ms(CHECK_INTERVAL_MS), now);
         }
+
         self.timer.poll_expired(cx).map(|()| Wakeup::Event(Event::Tick))
     }
 
@@ -279,13 +295,16 @@ impl<T: Transport> Engine<T> {
         let now = self.broker.lease.now();
         let packet = self.transport.pop_backlog(&mut ahead.backlog);
         ahead.deadlines.progress_at = now;
+
         if ahead.blocked.is_some() {
             // The node keeps the client from sending, so its silence means nothing.
             self.session.record_activity(now);
         }
+
         if let Some(arrival) = self.buffered_bytes_read_time() {
             self.session.record_activity(arrival);
         }
+
         match packet {
             Ok(decoded) => decoded.map(Event::Packet),
             Err(fault) => Some(Event::Undecodable(fault)),

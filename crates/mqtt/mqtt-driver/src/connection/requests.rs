@@ -214,6 +214,7 @@ impl<T: Transport> Engine<T> {
             }
             Err(UnsubscribeRateLimited { .. }) => vec![UnsubscribeResult::RateLimited; filters.len()],
         };
+
         self.complete_unsubscribe(packet_id, answers)
     }
 
@@ -271,9 +272,11 @@ impl<T: Transport> Engine<T> {
                 if let Some(ahead) = &mut self.read_ahead {
                     ahead.record_progress(self.broker.lease.now());
                 }
+
                 if matches!(result, StepResult::WaitCancelled) {
                     self.transport.connection()?.abandon_retained_wait();
                 }
+
                 Some(Event::Packet(packet))
             }
             (PendingStep::PreviousWill { message, receipt, .. }, StepResult::Committed(true)) => {

@@ -58,7 +58,9 @@ pub(crate) fn send_final_packet(
         }
         DisconnectPacket::Disconnect(code) => {
             use ReasonCode::{ServerMoved, ServerShuttingDown, UseAnotherServer};
+
             let is_draining = matches!(code, ServerShuttingDown | UseAnotherServer | ServerMoved);
+
             // The server reference lists plain MQTT addresses, which TLS, WebSocket and QUIC clients cannot use.
             let server_reference = if is_draining && transport.is_plain_tcp() { server_reference } else { None };
             let disconnect = |server_reference| Outgoing::Disconnect { code, server_reference, reason_string };

@@ -19,8 +19,10 @@ pub(crate) fn describe_violation(
     if ending.reason != DisconnectReason::ProtocolError {
         return None;
     }
+
     let is_open = transport.connection().is_some();
     let action = if is_open { RefusedAction::Packet } else { RefusedAction::Connect };
+
     let limits = session.limits();
     let problem = ending.reason_string;
     let exceeded = |limit: ClientLimit, max: usize| format!("{problem} (limits.{} is {max})", limit.name());
@@ -46,6 +48,7 @@ pub(crate) fn describe_violation(
             ("protocol_error", topic, why.unwrap_or_else(|| problem.to_owned()))
         }
     };
+
     Some(Denial::new(action, code, topic.as_deref(), why))
 }
 
@@ -63,9 +66,11 @@ pub(crate) fn record_oversized_delivery(transport: &impl Transport, tracer: &Pac
         &topic[..topic.floor_char_boundary(PacketStart::TOPIC_BYTES_MAX)],
         message.payload.len()
     );
+
     if tracer.broker.packet_traces.is_active() {
         tracer.record(false, "DROPPED", &[topic], None, || why.clone());
     }
+
     let denial = Denial::new(RefusedAction::Packet, "too_large_for_client", Some(topic), why);
     tracer.broker.refusals.record_for(connection, denial);
 }

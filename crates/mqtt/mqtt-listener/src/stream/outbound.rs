@@ -136,17 +136,20 @@ impl Outbound {
             if !translate::publish::write_header(publish, protocol, self.wire.client_packet_bytes_max(), buffer) {
                 return Err(PacketTooLarge);
             }
+
             self.last_publish_bytes.set(buffer.len() - before + payload.len());
             self.wire.count_sent(outgoing, self.last_publish_bytes.get());
             self.batch.append_payload(&publish.delivery, &self.io);
             return Ok(());
         }
+
         let why = if protocol == Protocol::V5 { self.reason_string(outgoing) } else { None };
         if why.is_none()
             && let Some(packet) = wire::short_form(outgoing, protocol)
         {
             return self.append(outgoing, &packet);
         }
+
         let mut packet = BytePages::default();
         let encoded = match protocol {
             Protocol::V5 => translate::v5::encodable(outgoing, why).map(|item| self.wire.v5.encodev(item, &mut packet)),

@@ -72,6 +72,7 @@ impl WriteBatch {
         if payload.len() <= written || self.partial.is_some() {
             return self.write(payload, io);
         }
+
         self.write(&payload[..written], io);
         self.partial = Some(Box::new(PartialPublish { delivery: delivery.clone(), written, responses: Vec::new() }));
         self.resume(io);
@@ -107,7 +108,9 @@ impl WriteBatch {
                     pages.extend_from_slice(&partial.responses);
                 }
             });
+
             partial.written += CHUNK_BYTES;
+
             // After an error, ntex rejects all later packets too.
             if is_last || result.is_err() {
                 self.partial = None;
@@ -132,6 +135,7 @@ impl WriteBatch {
             partial.responses.extend_from_slice(tail);
             return;
         }
+
         // This fails only if the socket is closed, which the read path reports.
         drop(io.with_write_buf(|pages| {
             pages.extend_from_slice(&self.packets);

@@ -16,6 +16,7 @@ pub(crate) fn write_header(publish: &OutgoingPublish, protocol: Protocol, max: u
         Some(alias) if !alias.is_new => "",
         _ => message.topic.as_str(),
     };
+
     let properties_len = match protocol {
         Protocol::V5 => match properties_len(publish) {
             Some(len) => Some(len),
@@ -23,27 +24,33 @@ pub(crate) fn write_header(publish: &OutgoingPublish, protocol: Protocol, max: u
         },
         Protocol::V31 | Protocol::V311 => None,
     };
+
     let id_len = if publish.packet_id.is_some() { 2 } else { 0 };
     let properties_all = properties_len.map_or(0, |len| len + varint_len(len));
     let body = 2 + topic.len() + id_len + properties_all + message.payload.len();
     let max = if max == 0 { usize::MAX } else { usize::try_from(max).unwrap_or(usize::MAX) };
     let Ok(topic_len) = u16::try_from(topic.len()) else { return false };
+
     if body > BODY_BYTES_MAX || 1 + varint_len(body) + body > max {
         return false;
     }
+
     buf.push(first_byte(publish));
     put_varint(body, buf);
     buf.extend_from_slice(&topic_len.to_be_bytes());
     buf.extend_from_slice(topic.as_bytes());
+
     if let Some(packet_id) = publish.packet_id {
         buf.extend_from_slice(&packet_id.get().to_be_bytes());
     }
+
     if let Some(len) = properties_len {
         put_varint(len, buf);
         if len > 0 {
             put_properties(publish, buf);
         }
     }
+
     true
 }
 
@@ -65,6 +72,7 @@ fn properties_len(publish: &OutgoingPublish) -> Option<usize> {
     all += if *utf8_payload { 2 } else { 0 };
     all += if publish.expiry_s.is_some() { 5 } else { 0 };
     all += if publish.alias.is_some() { 3 } else { 0 };
+
     for len in [
         content_type.as_ref().map(String::len),
         response_topic.as_ref().map(String::len),
@@ -75,12 +83,15 @@ fn properties_len(publish: &OutgoingPublish) -> Option<usize> {
     {
         all += 1 + counted(len)?;
     }
+
     for (key, value) in properties.published_user() {
         all += 1 + counted(key.len())? + counted(value.len())?;
     }
+
     for id in &publish.delivery.subscription_ids {
         all += 1 + varint_len(usize::try_from(id.get()).ok()?);
     }
+
     Some(all)
 }
 
@@ -89,30 +100,37 @@ fn put_properties(publish: &OutgoingPublish, buf: &mut Vec<u8>) {
     if properties.utf8_payload {
         buf.extend_from_slice(&[0x01, 0x01]);
     }
+
     if let Some(expiry_s) = publish.expiry_s {
         buf.push(0x02);
         buf.extend_from_slice(&expiry_s.to_be_bytes());
     }
+
     if let Some(content_type) = &properties.content_type {
         buf.push(0x03);
         put_length_prefixed(content_type.as_bytes(), buf);
     }
+
     if let Some(response_topic) = &properties.response_topic {
         buf.push(0x08);
         put_length_prefixed(response_topic.as_bytes(), buf);
     }
+
     if let Some(correlation_data) = &properties.correlation_data {
         buf.push(0x09);
         put_length_prefixed(correlation_data, buf);
     }
+
     for id in &publish.delivery.subscription_ids {
         buf.push(0x0B);
         put_varint(usize::try_from(id.get()).unwrap_or(0), buf);
     }
+
     if let Some(alias) = publish.alias {
         buf.push(0x23);
         buf.extend_from_slice(&alias.alias.get().to_be_bytes());
     }
+
     for (key, value) in properties.published_user() {
         buf.push(0x26);
         put_length_prefixed(key.as_bytes(), buf);
@@ -164,10 +182,12 @@ mod tests {
             correlation_data: Some(vec![1, 2]),
             user: vec![("k".into(), "v".into()), ("k".into(), "x".repeat(300))],
         };
+
         let message =
             Message {
                 topic: "a/ü".into(), payload: vec![7; payload], qos: QoS::ExactlyOnce, retain: true, properties
             };
+
         let ids = [1, 200, 20_000, 3_000_000].map(|id| NonZeroU32::new(id).unwrap());
         OutgoingPublish {
             delivery: Delivery {
@@ -195,14 +215,17 @@ mod tests {
             let publish = full(payload);
             let mut bytes = BytesMut::copy_from_slice(written(&publish, Protocol::V5, 0).unwrap());
             let Some(Decoded::Publish(read, body, _)) = Codec::new().decode(&mut bytes).unwrap() else { panic!() };
+
             assert!(bytes.is_empty());
             assert_eq!((read.dup, read.retain, read.packet_id), (true, true, NonZeroU16::new(258)));
             assert_eq!((read.topic.as_ref(), body.len()), ("a/ü", payload));
+
             let properties = read.properties;
             assert_eq!(properties.subscription_ids, publish.delivery.subscription_ids);
             assert_eq!(properties.message_expiry_interval, NonZeroU32::new(5));
             assert_eq!(properties.user_properties.len(), 2);
             assert_eq!(properties.user_properties[1].1.len(), 300);
+
             assert_eq!(properties.topic_alias, NonZeroU16::new(1));
             assert_eq!(properties.response_topic.as_deref(), Some("answer"));
             assert_eq!(properties.content_type.as_deref(), Some("json"));
@@ -235,6 +258,7 @@ mod tests {
             publish.delivery.message = Arc::new(message);
             written(&publish, Protocol::V5, 0)
         };
+
         assert!(with(|message| message.topic = "t".repeat(65_536)).is_none());
         assert!(with(|message| message.properties.content_type = Some("t".repeat(65_536))).is_none());
         assert!(with(|message| message.properties.user.push(("t".repeat(65_536), String::new()))).is_none());

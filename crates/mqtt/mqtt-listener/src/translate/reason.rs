@@ -15,6 +15,7 @@ pub(crate) fn for_packet(outgoing: &Outgoing) -> Option<ByteString> {
         Outgoing::SubAck(_, results) => return results.iter().find_map(for_subscribe_result),
         _ => return None,
     };
+
     (!text.is_empty()).then(|| ByteString::from_static(text))
 }
 

@@ -120,6 +120,7 @@ pub(crate) fn encodable(outgoing: &Outgoing, protocol: Protocol) -> Option<Encod
         // `publish.rs` writes PUBLISH. An MQTT 3 server sends neither AUTH nor DISCONNECT.
         Outgoing::Publish(_) | Outgoing::Auth(_) | Outgoing::Disconnect { .. } => return None,
     };
+
     Some(Encoded::Packet(packet))
 }
 

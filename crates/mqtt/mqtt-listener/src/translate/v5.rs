@@ -205,6 +205,7 @@ pub(crate) fn encodable(outgoing: &Outgoing, reason_string: Option<ByteString>) 
             WirePacket::Disconnect(Disconnect { server_reference, reason_string, ..Disconnect::new(code) })
         }
     };
+
     Some(Encoded::Packet(packet))
 }
 
@@ -213,6 +214,7 @@ fn connack(connack: &ConnAck) -> ConnectAck {
     if connack.code != ReasonCode::Success {
         return ConnectAck { reason_code, ..ConnectAck::default() };
     }
+
     ConnectAck {
         session_present: connack.session_present,
         reason_code,

@@ -80,6 +80,7 @@ mod tests {
         assert_eq!(sockopt::tcp_keepidle(&tcp).unwrap(), Duration::from_secs(60));
         assert_eq!(sockopt::tcp_keepintvl(&tcp).unwrap(), Duration::from_secs(10));
         assert_eq!(sockopt::tcp_keepcnt(&tcp).unwrap(), 3);
+
         #[cfg(target_os = "linux")]
         assert_eq!(sockopt::tcp_user_timeout(&tcp).unwrap(), 60_000);
     }

@@ -49,6 +49,7 @@ impl HandshakeQueue {
             self.waiting.borrow_mut().insert(permit.position, Waiter { since: Instant::now(), granted });
             let _ = wait.await;
         }
+
         permit
     }
 }
@@ -59,6 +60,7 @@ impl Drop for Permit<'_> {
         if waiting.remove(&self.position).is_some() {
             return;
         }
+
         let is_congested = waiting.values().next().is_some_and(|oldest| oldest.since.elapsed() >= CONGESTION_DELAY);
         let next = if is_congested { waiting.pop_last() } else { waiting.pop_first() };
         match next {
@@ -95,7 +97,9 @@ mod tests {
         let mut held = take_all(&queue);
         let mut waiting = [(); 3].map(|()| Box::pin(queue.acquire()));
         assert!(waiting.iter_mut().all(|socket| poll(socket).is_none()));
+
         held.pop();
+
         let oldest = poll(&mut waiting[0]).unwrap();
         tokio::time::advance(CONGESTION_DELAY).await;
         drop(oldest);

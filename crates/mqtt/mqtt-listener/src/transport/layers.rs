@@ -114,6 +114,7 @@ pub(crate) async fn open(
                 io.close();
                 closed.wait(REJECTION_FLUSH_TIMEOUT).await;
             }
+
             return Err(ConnectFailure { cause, detail, address: peer.address });
         }
     };
@@ -141,6 +142,7 @@ async fn read_proxy_header(
         Err(HeaderError::Malformed) => (ConnectFailureCause::ProxyHeader, ""),
         Err(HeaderError::ConnectionClosed) => (ConnectFailureCause::PeerGone, ""),
     };
+
     Err(ConnectFailure { cause, detail: detail.to_owned(), address })
 }
 
@@ -214,6 +216,7 @@ async fn upgrade_if_websocket<F: Filter>(
     if !transport.is_websocket() {
         return Ok(MqttStream { io: io.into(), closed, peer });
     }
+
     let (io, refused) = match websocket::upgrade(io, shared.limits.packet_bytes_max).await {
         Ok((io, forwarded_for)) => {
             let address = client_address(peer.address.ip(), &forwarded_for, &shared.trusted_proxies);
@@ -224,14 +227,17 @@ async fn upgrade_if_websocket<F: Filter>(
         }
         Err(refused) => refused,
     };
+
     // An error means that the client has already disconnected.
     drop(io.encode_slice(refused.http_response().as_bytes()));
     io.close();
     closed.wait(REJECTION_FLUSH_TIMEOUT).await;
+
     let cause = if refused == UpgradeError::ConnectionClosed {
         ConnectFailureCause::PeerGone
     } else {
         ConnectFailureCause::Invalid
     };
+
     Err(ConnectFailure { cause, detail: refused.description().to_owned(), address: peer.address })
 }

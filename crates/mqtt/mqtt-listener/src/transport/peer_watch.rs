@@ -47,6 +47,7 @@ impl PeerWatch {
                 self.settled = (received, sent);
                 self.settled_at = now;
             }
+
             return quic.close_reason().is_some() || now.since(self.settled_at) >= self.timeout_ms;
         }
         let Some(socket) = self.gate.socket() else { return true };

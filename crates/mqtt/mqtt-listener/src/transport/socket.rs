@@ -91,7 +91,9 @@ async fn run_io_task(socket: Rc<Socket>, ctx: IoContext) {
         socket.poll_write(&ctx, cx)
     })
     .await;
+
     socket.gate.wait_until_close_allowed().await;
+
     // ntex 3.14 (`poll_write_ready`) can report a graceful shutdown as a termination, so also check whether the
     // connection's task requested a graceful close.
     if matches!(done, IoExit::Shutdown) || socket.gate.lingers() {
@@ -100,6 +102,7 @@ async fn run_io_task(socket: Rc<Socket>, ctx: IoContext) {
         // Boxed, because few sockets reach this point and the future would enlarge every idle task.
         let _ = Box::pin(timeout(LINGER_TIMEOUT, socket.discard_until_eof(&ctx))).await;
     }
+
     ctx.stop(None);
 }
 
@@ -111,10 +114,12 @@ impl Socket {
                 Readiness::Ready => {}
                 Readiness::Shutdown | Readiness::Terminate => return Poll::Ready(()),
             }
+
             if let Err(error) = std::task::ready!(self.tcp.poll_read_ready(cx)) {
                 ctx.stop(Some(error));
                 return Poll::Ready(());
             }
+
             match self.read(ctx) {
                 Ok(IoTaskStatus::Io) => {}
                 Ok(IoTaskStatus::Pause) => {
@@ -169,6 +174,7 @@ impl Socket {
             let is_empty = 0 < bytes && bytes < into.len();
             if is_empty { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(bytes) }
         });
+
         received.map_or(outcome, Ok)
     }
 
@@ -179,11 +185,13 @@ impl Socket {
                 Readiness::Shutdown => return Poll::Ready(IoExit::Shutdown),
                 Readiness::Terminate => return Poll::Ready(IoExit::Terminate),
             }
+
             std::task::ready!(self.gate.poll_resumed(cx));
             if let Err(error) = std::task::ready!(self.tcp.poll_write_ready(cx)) {
                 ctx.stop(Some(error));
                 return Poll::Ready(IoExit::Terminate);
             }
+
             if self.write(ctx) == IoTaskStatus::Stop {
                 return Poll::Ready(IoExit::Terminate);
             }
@@ -260,6 +268,7 @@ impl Socket {
 
     async fn discard_until_eof(&self, ctx: &IoContext) {
         self.gate.close();
+
         // Keep reading even if the connection's task and its ntex stream have already ended.
         while self.tcp.readable().await.is_ok() {
             match self.read(ctx) {

@@ -59,9 +59,11 @@ pub(crate) async fn handshake<F: Filter>(io: &Io<Layer<TlsFilter, F>>) -> Result
         if let Some(fault) = io.filter().handshake_error.borrow_mut().take() {
             return Err(HandshakeError::Failed(fault));
         }
+
         if !io.filter().session.borrow().is_handshaking() {
             return Ok(());
         }
+
         // Check for a closed connection last: in TLS 1.3, a single read can contain the end of the handshake, MQTT
         // packets and the close (RFC 8446, 6.1).
         if !is_open {
@@ -72,6 +74,7 @@ pub(crate) async fn handshake<F: Filter>(io: &Io<Layer<TlsFilter, F>>) -> Result
                 HandshakeError::ClosedBeforeHello
             });
         }
+
         is_open = matches!(io.read_notify().await, Ok(Some(())));
     }
 }
@@ -90,6 +93,7 @@ impl TlsFilter {
         if limit == RECORD_BYTES_MAX {
             return write_records(session, to);
         }
+
         let mut flight = Vec::<u8>::new();
         write_records(session, &mut flight)?;
         to.write_all(&split_first_record(&flight).unwrap_or(flight))
@@ -109,15 +113,18 @@ impl FilterLayer for TlsFilter {
             }
             None => Ok(false),
         });
+
         if session.wants_write()
             && let Some(hello) = self.hello.take()
         {
             buf.with_write_buffers(|_, records| self.respond_to_hello(&hello, &mut session, records))?;
         }
+
         if !session.is_handshaking() {
             // rustls holds back its response to a key update until the next write, so trigger one.
             let _ = session.writer().write(&[]);
         }
+
         buf.with_write_buffers(|_, records| write_records(&mut session, records))?;
         match read {
             Ok(false) => {}
@@ -125,6 +132,7 @@ impl FilterLayer for TlsFilter {
             Err(fault) if session.is_handshaking() => *self.handshake_error.borrow_mut() = Some(Box::new(fault)),
             Ok(true) | Err(_) => buf.io().close(),
         }
+
         Ok(())
     }
 
@@ -136,13 +144,16 @@ impl FilterLayer for TlsFilter {
                 let length = page.len().min(self.record_bytes_max.get());
                 let written = session.writer().write(&page[..length])?;
                 page.advance_to(written);
+
                 let has_rest = plain.prepend(page);
                 write_records(&mut session, records)?;
+
                 // During the handshake, rustls buffers only a limited amount of plaintext.
                 if has_rest && written == 0 {
                     break;
                 }
             }
+
             write_records(&mut session, records)
         })
     }
@@ -173,10 +184,12 @@ fn decrypt(
             plain.extend_from_slice(chunk);
             reader.consume(length);
         }
+
         if has_ended || (taken == 0 && plain.len() == before) {
             return Ok(has_ended);
         }
     }
+
     Ok(false)
 }
 

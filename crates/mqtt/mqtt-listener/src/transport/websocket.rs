@@ -52,14 +52,17 @@ pub(crate) async fn upgrade<F: Filter>(
         Ok(None) | Err(Either::Right(_)) => return Err((io, UpgradeError::ConnectionClosed)),
         Err(Either::Left(refused)) => return Err((io, refused)),
     };
+
     let accepted = parse(&head).and_then(|upgrade| {
         let accept = ws::hash_key(upgrade.key.as_bytes()).map_err(|_| UpgradeError::BadRequest)?;
         Ok((accept, upgrade))
     });
+
     let (accept, Upgrade { protocol, forwarded_for, .. }) = match accepted {
         Ok(accepted) => accepted,
         Err(refused) => return Err((io, refused)),
     };
+
     let answer = format!(
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: \
          {accept}\r\nSec-WebSocket-Protocol: {protocol}\r\n\r\n"
@@ -67,6 +70,7 @@ pub(crate) async fn upgrade<F: Filter>(
     if io.encode_slice(answer.as_bytes()).is_err() {
         return Err((io, UpgradeError::ConnectionClosed));
     }
+
     let max = usize::try_from(packet_bytes_max).unwrap_or(usize::MAX).saturating_add(FRAME_OVERHEAD);
     Ok((ws::WsTransport::create(io, ws::Codec::new().max_size(max)), forwarded_for))
 }
@@ -84,6 +88,7 @@ impl UpgradeError {
             UpgradeError::TooLong => ("431 Request Header Fields Too Large", ""),
             UpgradeError::ConnectionClosed => return String::new(),
         };
+
         let why = self.description();
         let length = why.len() + 1;
         format!(
@@ -131,18 +136,22 @@ fn parse(head: &str) -> Result<Upgrade, UpgradeError> {
     let mut lines = head.split("\r\n");
     let mut request = lines.next().unwrap_or_default().split(' ');
     let method = request.next();
+
     let target = request.next();
     let version = request.next();
     if version != Some("HTTP/1.1") || request.next().is_some() {
         return Err(UpgradeError::BadRequest);
     }
+
     let path = target.unwrap_or_default().split('?').next().unwrap_or_default();
     if !PATHS.contains(&path) {
         return Err(UpgradeError::NotFound);
     }
+
     if method != Some("GET") {
         return Err(UpgradeError::MethodNotAllowed);
     }
+
     let headers: Vec<(&str, &str)> = lines.filter_map(|line| line.split_once(':')).collect();
     let lists = |name: &str| {
         let name = name.to_owned();
@@ -151,13 +160,16 @@ fn parse(head: &str) -> Result<Upgrade, UpgradeError> {
             .filter(move |(header, _)| header.eq_ignore_ascii_case(&name))
             .flat_map(|(_, value)| value.split(',').map(str::trim))
     };
+
     let has = |name: &str, wanted: &str| lists(name).any(|value| value.eq_ignore_ascii_case(wanted));
     if !has("upgrade", "websocket") || !has("connection", "upgrade") {
         return Err(UpgradeError::BadRequest);
     }
+
     if !has("sec-websocket-version", "13") {
         return Err(UpgradeError::WrongVersion);
     }
+
     let protocol = PROTOCOLS.into_iter().find(|known| lists("sec-websocket-protocol").any(|asked| asked == *known));
     let key = lists("sec-websocket-key").next().filter(|key| key.len() == 24);
     let forwarded_for = lists("x-forwarded-for").collect::<Vec<_>>().join(",");

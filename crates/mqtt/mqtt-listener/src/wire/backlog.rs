@@ -60,9 +60,11 @@ impl EncodedBacklog {
         let packet: Vec<u8> = self.bytes.drain(..frame.len()).collect();
         self.unprocessed_publishes -= u64::from(packet.first().is_some_and(|first| first >> 4 == PUBLISH));
         WORKER_BYTES.set(WORKER_BYTES.get() - packet.len());
+
         if self.bytes.len() < self.bytes.capacity() / 4 {
             self.bytes.shrink_to_fit();
         }
+
         Some(BytesMut::copy_from_slice(packet))
     }
 }
@@ -114,6 +116,7 @@ impl Decoder for BacklogDecoder<'_> {
                 }
                 return Ok(self.wire.decode(src)?.map(Scanned::Independent));
             }
+
             match frame::peek(src, self.wire.packet_bytes_max) {
                 // The codec reports the fault.
                 Err(_) => return self.wire.decode(src).map(|_| Some(Scanned::Blocked)),
@@ -125,6 +128,7 @@ impl Decoder for BacklogDecoder<'_> {
                 Ok(_) => return Ok(None),
             }
         }
+
         Ok(Some(Scanned::Blocked))
     }
 }
@@ -143,12 +147,15 @@ mod tests {
             }
             backlog
         };
+
         let mut large: Vec<_> = (0..WORKER_BYTES_MAX / BYTES_MAX).map(|_| filled()).collect();
         assert!(large.iter().all(|backlog| backlog.bytes.len() == BYTES_MAX));
         assert_eq!(filled().bytes.len(), GUARANTEED_BYTES);
         assert_eq!(large[0].pop().as_deref(), Some(&packet[..]));
+
         large[0].discard();
         assert_eq!(large[0].unprocessed_publishes, 1023);
+
         drop(large);
         assert_eq!(WORKER_BYTES.get(), 0);
     }

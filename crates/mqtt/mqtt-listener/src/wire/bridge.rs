@@ -23,5 +23,6 @@ pub(super) fn adapt(mut packet: Packet) -> Packet {
         }
         _ => {}
     }
+
     packet
 }

@@ -50,6 +50,7 @@ impl ConnectFrame {
         if !has_client_id && flags & CLEAN == 0 && protocol != Protocol::V5 {
             return Err(DecodeFault::EmptyClientId(protocol)); // the codec would reject it without a specific error
         }
+
         Ok(ConnectFrame { protocol, is_bridge, bytes_after_zero_expiry })
     }
 }
@@ -60,6 +61,7 @@ fn read_version(cursor: &mut Cursor<'_>) -> Result<(Protocol, bool), DecodeFault
     if name != NAME && name != NAME_31 {
         return Err(DecodeFault::NotMqtt); // MQTT-3.1.2-1: the server may close without a response
     }
+
     let level = cursor.byte().map_err(|_| DecodeFault::NotMqtt)?;
     let is_bridge = level & bridge::LEVEL_BIT != 0;
     match (name, level & !bridge::LEVEL_BIT) {
@@ -85,14 +87,17 @@ fn check_fields(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePolicy) 
     if !flags_are_valid(flags, protocol) {
         return Err(if flags & WILL_QOS == WILL_QOS { Violation::CloseSilently } else { Violation::Malformed });
     }
+
     cursor.read_u16().map_err(|_| Violation::CloseSilently)?; // keep-alive
     if protocol == Protocol::V5 {
         properties::check(cursor, PropertyContext::Connect)?;
     }
+
     let client_id = cursor.text()?;
     if !names.allows(client_id) {
         return Err(Violation::ClientId);
     }
+
     let mut bytes_after_zero_expiry = None;
     if flags & WILL != 0 {
         if protocol == Protocol::V5 {
@@ -101,13 +106,16 @@ fn check_fields(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePolicy) 
         names.read(cursor)?; // topic
         cursor.binary()?; // payload
     }
+
     // MQTT-3.1.2-17, -19: the fields that the flags announce must be present.
     if flags & USERNAME != 0 {
         names.read(cursor).map_err(|_| Violation::CloseSilently)?;
     }
+
     if flags & PASSWORD != 0 {
         cursor.binary().map_err(|_| Violation::CloseSilently)?;
     }
+
     let found = ConnectFields { flags, has_client_id: !client_id.is_empty(), bytes_after_zero_expiry };
     if cursor.is_empty() { Ok(found) } else { Err(Violation::Malformed) }
 }
@@ -119,6 +127,7 @@ pub(crate) fn rewrite_as_311(original: &[u8], protocol: Protocol) -> Vec<u8> {
     let rest = original.get(2 + name.len() + 1..).unwrap_or_default();
     let mut body = Vec::with_capacity(original.len() + 5);
     body.push(super::frame::CONNECT);
+
     let mut len = 2 + NAME.len() + 1 + rest.len();
     loop {
         let low = u8::try_from(len & 0x7F).unwrap_or(0);
@@ -128,13 +137,16 @@ pub(crate) fn rewrite_as_311(original: &[u8], protocol: Protocol) -> Vec<u8> {
             break;
         }
     }
+
     body.extend_from_slice(&[0, 4]);
     body.extend_from_slice(NAME);
     body.push(4);
     body.extend_from_slice(rest);
+
     let flags = body.len() - rest.len();
     if let Some(flags) = body.get_mut(flags) {
         *flags &= !RESERVED;
     }
+
     body
 }

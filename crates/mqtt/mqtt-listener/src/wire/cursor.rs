@@ -72,6 +72,7 @@ impl<'a> Cursor<'a> {
                 return if place > 0 && byte == 0 { Err(InvalidField) } else { Ok(value) };
             }
         }
+
         Err(InvalidField)
     }
 

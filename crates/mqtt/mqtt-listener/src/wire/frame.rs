@@ -61,24 +61,29 @@ pub(crate) fn peek(src: &[u8], max: u32) -> Result<Option<Frame>, FrameFault> {
     let Some((first, rest)) = src.split_first() else {
         return Ok(None);
     };
+
     let mut body_len: u32 = 0;
     for place in 0..4 {
         let Some(byte) = rest.get(place) else {
             return Ok(None);
         };
+
         body_len |= u32::from(byte & 0x7F) << (7 * place);
         if byte & 0x80 == 0 {
             if place > 0 && *byte == 0 {
                 return Err(FrameFault::Malformed);
             }
+
             let header_len = place + 2;
             let body_len = usize::try_from(body_len).map_err(|_| FrameFault::TooLarge)?;
             if header_len + body_len > usize::try_from(max).unwrap_or(usize::MAX) {
                 return Err(FrameFault::TooLarge);
             }
+
             return Ok(Some(Frame { first_byte: *first, header_len, body_len }));
         }
     }
+
     Err(FrameFault::LengthOverflow)
 }
 

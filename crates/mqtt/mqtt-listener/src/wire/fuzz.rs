@@ -113,6 +113,7 @@ impl Terms {
                 }
             }
         }
+
         outcome.left = src.len();
         match frame::peek(&src, PACKET_BYTES_MAX) {
             Ok(Some(frame)) if frame.len() <= src.len() => Err(format!("a whole frame is left: {src:02x?}")),
@@ -134,14 +135,17 @@ impl Terms {
         if is_connect && (spoken.is_some() || is_bridge || protocol == Some(Protocol::V31)) {
             return Ok(()); // not read at all, or dressed for the codec
         }
+
         let connected = CONNECTS.into_iter().find(|(version, _)| Some(*version) == spoken);
         let again = Terms { connected, ..*self }.wire();
         again.is_bridge.set(is_bridge);
         let bytes = encoded(taken, protocol).ok_or_else(|| format!("{packet:?} cannot be encoded"))?;
+
         // A form that is longer than the one that came may be too long; it is not ours to send.
         if bytes.len() > PACKET_BYTES_MAX as usize {
             return Ok(());
         }
+
         match (self.decode)(&again, &mut BytesMut::copy_from_slice(&bytes)) {
             Ok(Some(same)) if same == *packet => Ok(()),
             other => Err(format!("{packet:?} encoded again, {bytes:02x?}, is {other:?}")),
@@ -172,6 +176,7 @@ fn encoded(bytes: &[u8], protocol: Option<Protocol>) -> Option<Vec<u8>> {
     if protocol == Some(Protocol::V31) {
         frame::clear_v31_dup_flag(&mut src);
     }
+
     if protocol == Some(Protocol::V5) {
         let codec = v5::codec::Codec::new();
         let item = match codec.decode(&mut src).ok()?? {
@@ -189,6 +194,7 @@ fn encoded(bytes: &[u8], protocol: Option<Protocol>) -> Option<Vec<u8>> {
         };
         codec.encodev(item, &mut out).ok()?;
     }
+
     Some(out.freeze().to_vec())
 }
 
@@ -235,6 +241,7 @@ fn examples() -> Vec<Vec<u8>> {
         examples.extend(PACKETS.map(|packet| [&[how | 8, 3], packet].concat()));
         examples.extend(PACKETS.windows(3).map(|row| [&[how, 1], &row.concat()[..]].concat()));
     }
+
     examples
 }
 
@@ -256,8 +263,10 @@ fn the_examples_are_packets_of_every_kind() {
             piece: 1,
             decode: |w, s| w.decode(s),
         };
+
         PACKETS.map(|packet| terms.outcome(packet, 7).unwrap().packets.len()).iter().sum::<usize>()
     };
+
     // At 3.1, 3.1.1 and 5, with the four that are a second CONNECT; and where there was none, those four.
     assert_eq!([decoded(0), decoded(1), decoded(2), decoded(3)], [15, 15, 19, 4]);
 }
@@ -301,6 +310,7 @@ fn the_fuzz_check_detects_a_lenient_decoder() {
             "of memory",
         ),
     ];
+
     for (decode, word) in broken {
         let failure = search(target(&examples()), plan, |input| check(input, decode)).unwrap_err();
         assert!(failure.wrong.contains(word), "{failure:?}");

@@ -69,6 +69,7 @@ impl WireCodec {
         if let Some(connection) = &self.connection {
             connection.sent.add_packet(bytes, matches!(packet, Outgoing::Publish(_)));
         }
+
         if let Outgoing::Publish(publish) = packet {
             traffic.sent.add_payload(publish.delivery.message.payload.len());
         }
@@ -98,6 +99,7 @@ impl WireCodec {
         if !frame.is_connect() {
             return Err(DecodeFault::NotMqtt);
         }
+
         let connect = match ConnectFrame::parse(frame.body(src), self.name_policy) {
             Ok(connect) if frame.has_flags() && connect.protocol != Protocol::V31 => Err(DecodeFault::NotMqtt),
             Err(_) if frame.has_flags() => Err(DecodeFault::NotMqtt),
@@ -105,6 +107,7 @@ impl WireCodec {
         }?;
         self.protocol.set(Some(connect.protocol));
         self.is_bridge.set(connect.is_bridge);
+
         match connect.protocol {
             Protocol::V5 => self.decode_v5(frame, src, connect.bytes_after_zero_expiry),
             Protocol::V311 if !connect.is_bridge => self.decode_v3(frame, src, Protocol::V311),
@@ -143,11 +146,13 @@ impl WireCodec {
         {
             *last = 1;
         }
+
         let rest = src.len() - frame.len();
         let decoded = self.v5.decode(src).map_err(|_| self.malformed())?.ok_or_else(|| self.malformed())?;
         if src.len() != rest {
             return Err(self.malformed());
         }
+
         if let v5::codec::Decoded::Packet(v5::codec::Packet::Connect(connect), _) = &decoded {
             // MQTT 5.0, 3.1.2.11.7: Request Problem Information 0 forbids reason strings in acknowledgements. They are
             // then omitted from all packets.
@@ -156,12 +161,14 @@ impl WireCodec {
                 self.client_packet_bytes_max.set(max.get());
             }
         }
+
         let mut packet = translate::v5::packet(decoded).ok_or_else(|| self.malformed())?;
         if behind_no_expiry.is_some()
             && let Some(message) = packet.message_mut()
         {
             message.properties.expiry_s = Some(0);
         }
+
         Ok(Some(packet))
     }
 }
@@ -179,10 +186,12 @@ impl Decoder for WireCodec {
             if let Some(connection) = &self.connection {
                 connection.received.add_packet(buffered - src.len(), matches!(packet, Packet::Publish(_)));
             }
+
             if let Packet::Publish(publish) = packet {
                 traffic.received.add_payload(publish.message.payload.len());
             }
         }
+
         decoded
     }
 }
@@ -194,9 +203,11 @@ impl WireCodec {
         if protocol.is_none() && src.first().is_some_and(|first| first >> 4 != frame::CONNECT >> 4) {
             return Err(DecodeFault::NotMqtt); // fail without waiting for more bytes
         }
+
         if let (Some(protocol), Some(0..=0x0F)) = (protocol, src.first()) {
             return Err(DecodeFault::ProtocolError(Some(protocol))); // MQTT 5.0, table 2-1: packet type 0 is forbidden
         }
+
         let frame = match frame::peek(src, self.packet_bytes_max) {
             Ok(Some(frame)) => frame,
             Ok(None) => return Ok(None),
@@ -204,21 +215,26 @@ impl WireCodec {
             Err(frame::FrameFault::LengthOverflow) => return Err(DecodeFault::NotMqtt),
             Err(frame::FrameFault::TooLarge) => return Err(DecodeFault::TooLarge(protocol)),
         };
+
         if src.len() < frame.len() {
             return Ok(None);
         }
+
         let Some(protocol) = protocol else {
             return self.decode_connect(&frame, src);
         };
+
         if frame.is_connect() && !frame.has_flags() {
             // A second CONNECT is always a protocol error. Do not decode it, because it might use another protocol
             // version.
             src.advance_to(frame.len());
             return Ok(Some(translate::second_connect(protocol)));
         }
+
         if protocol == Protocol::V31 {
             frame::clear_v31_dup_flag(src);
         }
+
         let first = src.first().copied().unwrap_or(0);
         let behind_no_expiry = strict::check(first, frame.body(src), protocol, self.name_policy)?;
         match protocol {

@@ -48,6 +48,7 @@ const IDENTIFIER_LIMIT: u8 = 64;
 /// Returns a property's type and the packets in which a client may send it (MQTT 5.0, table 2-4).
 fn property_rule(identifier: u8) -> Option<(ValueType, &'static [PropertyContext])> {
     use PropertyContext::{Ack, Auth, Connect, Disconnect, Publish, Subscribe, Unsubscribe, Will};
+
     Some(match identifier {
         0x01 => (ValueType::Boolean, &[Publish, Will]),
         MESSAGE_EXPIRY => (ValueType::U32, &[Publish, Will]),
@@ -87,12 +88,15 @@ pub(crate) fn check(cursor: &mut Cursor<'_>, place: PropertyContext) -> CheckRes
         let (form, places) = property_rule(identifier).ok_or(Violation::Malformed)?;
         let before = rest;
         check_value(&mut rest, form)?;
+
         if identifier == MESSAGE_EXPIRY && before.starts_with(&[0; 4]) {
             behind_no_expiry = Some(rest.len() + cursor.len());
         }
+
         if !places.contains(&place) {
             return Err(misplaced_property_error(place));
         }
+
         if !matches!(form, ValueType::StringPair) {
             let bit = 1_u64 << (identifier % IDENTIFIER_LIMIT);
             if seen & bit != 0 {
@@ -101,11 +105,14 @@ pub(crate) fn check(cursor: &mut Cursor<'_>, place: PropertyContext) -> CheckRes
             seen |= bit;
         }
     }
+
     let has = |identifier: u8| seen & (1 << identifier) != 0;
+
     // Authentication data requires a method (MQTT 5.0, 3.1.2.11.10). AUTH must always have a method (3.15.2.2.2).
     if has(AUTHENTICATION_DATA) && !has(AUTHENTICATION_METHOD) {
         return Err(Violation::Protocol);
     }
+
     Ok(behind_no_expiry)
 }
 
@@ -147,6 +154,7 @@ fn check_value(rest: &mut Cursor<'_>, form: ValueType) -> CheckResult<()> {
             true
         }
     };
+
     if allowed { Ok(()) } else { Err(Violation::Protocol) }
 }
 
@@ -180,6 +188,7 @@ mod tests {
             0x26 => b"\x00\x01k\x00\x01v",
             _ => b"\x00\x01t",
         };
+
         [&[identifier], value].concat()
     }
 
@@ -204,6 +213,7 @@ mod tests {
             (0x23, &[PropertyContext::Publish]),
             (0x26, &PLACES),
         ];
+
         for (identifier, allowed) in table {
             for place in PLACES {
                 let wanted = if allowed.contains(&place) { Ok(()) } else { Err(misplaced_property_error(place)) };
@@ -263,6 +273,7 @@ mod tests {
         ] {
             assert_eq!(check(bytes, place), Err(Violation::Malformed), "{bytes:02x?}");
         }
+
         assert_eq!(
             super::check(&mut Cursor::new(b"\x02\x26"), PropertyContext::Ack),
             Err(Violation::Malformed),

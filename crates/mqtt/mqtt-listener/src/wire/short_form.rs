@@ -37,6 +37,7 @@ pub(crate) fn short_form(outgoing: &Outgoing, protocol: Protocol) -> Option<Shor
         }
         _ => return None,
     };
+
     let [high, low] = packet_id.get().to_be_bytes();
     Some(ShortForm([first, 2 + code_len(code), high, low, code.byte()]))
 }
@@ -60,10 +61,12 @@ mod tests {
         ] {
             assert_eq!(short_form(&outgoing, Protocol::V5).as_deref(), Some(bytes), "{outgoing:?}");
         }
+
         let code = ReasonCode::ServerMoved;
         let elsewhere = Outgoing::Disconnect { code, server_reference: Some("h:1".into()), reason_string: "" };
         assert_eq!(short_form(&elsewhere, Protocol::V5), None);
         assert_eq!(short_form(&Outgoing::PingResp, Protocol::V5), None);
+
         let unknown = Outgoing::PubRel(id, ReasonCode::PacketIdentifierNotFound);
         assert_eq!(short_form(&unknown, Protocol::V311).as_deref(), Some(&b"\x62\x02\x12\x34"[..]));
     }

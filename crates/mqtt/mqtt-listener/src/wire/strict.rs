@@ -46,11 +46,13 @@ fn check_packet(first: u8, body: &[u8], protocol: Protocol, names: NamePolicy) -
     if kind == PUBLISH {
         return check_publish(&mut cursor, flags, protocol, names);
     }
+
     // The reserved flags of the fixed header must have their specified values (MQTT-2.1.3-1; in 3.1.1, MQTT-2.2.2-2).
     let reserved = if matches!(kind, PUBREL | SUBSCRIBE | UNSUBSCRIBE) { 0x02 } else { 0x00 };
     if flags != reserved {
         return Err(Violation::Malformed);
     }
+
     match kind {
         PUBACK | PUBREC | PUBREL | PUBCOMP => check_ack(&mut cursor, kind, protocol)?,
         SUBSCRIBE => check_subscribe(&mut cursor, protocol, names)?,
@@ -63,6 +65,7 @@ fn check_packet(first: u8, body: &[u8], protocol: Protocol, names: NamePolicy) -
         CONNACK | SUBACK | UNSUBACK | PINGRESP => return Err(Violation::Protocol),
         _ => return Err(Violation::Malformed), // CONNECT with flags, and AUTH in MQTT 3
     }
+
     check_no_trailing_bytes(cursor)?;
     Ok(None)
 }
@@ -77,19 +80,24 @@ fn check_publish(
     if qos == 3 || flags & 0x08 != 0 && qos == 0 {
         return Err(Violation::Malformed); // MQTT-3.3.1-4, MQTT-3.3.1-2
     }
+
     let mut at_topic = *cursor;
     let topic = cursor.binary()?;
+
     // These bytes pass every check, and most topics have no others.
     let is_plain = topic.iter().all(|byte| matches!(byte, b','..=b'~'));
     if !is_plain && names.read(&mut at_topic)?.contains(['+', '#']) {
         return Err(Violation::Malformed); // MQTT-3.3.2-2
     }
+
     if topic.is_empty() && protocol != Protocol::V5 {
         return Err(Violation::Malformed); // 3.1.1: MQTT-4.7.3-1; in MQTT 5 a topic alias may replace the topic
     }
+
     if qos > 0 {
         check_packet_id(cursor)?;
     }
+
     if protocol == Protocol::V5 { properties::check(cursor, PropertyContext::Publish) } else { Ok(None) }
 }
 
@@ -105,10 +113,12 @@ fn check_ack(cursor: &mut Cursor<'_>, kind: u8, protocol: Protocol) -> CheckResu
         if !known {
             return Err(Violation::Protocol);
         }
+
         if !cursor.is_empty() {
             properties::check(cursor, PropertyContext::Ack)?;
         }
     }
+
     Ok(())
 }
 
@@ -117,20 +127,25 @@ fn check_subscribe(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePolic
     if protocol == Protocol::V5 {
         properties::check(cursor, PropertyContext::Subscribe)?;
     }
+
     if cursor.is_empty() {
         return Err(Violation::Protocol); // MQTT-3.8.3-2
     }
+
     while !cursor.is_empty() {
         let filter = names.read(cursor)?;
         let options = cursor.byte()?;
+
         // Reject reserved bits (MQTT-3.8.3-5) and QoS 3; 3.1.1: MQTT-3-8.3-4
         let reserved = if protocol == Protocol::V5 { 0xC0 } else { 0xFC };
         if options & reserved != 0 || options & 0x03 == 0x03 {
             return Err(Violation::Malformed);
         }
+
         if filter.is_empty() {
             return Err(Violation::Malformed); // MQTT-4.7.3-1
         }
+
         let is_shared = filter.starts_with(rollcall_types::SHARE_PREFIX);
         if protocol == Protocol::V5
             && (options & RETAIN_HANDLING == RETAIN_HANDLING || options & NO_LOCAL != 0 && is_shared)
@@ -138,6 +153,7 @@ fn check_subscribe(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePolic
             return Err(Violation::Protocol); // 3.8.3.1, MQTT-3.8.3-4
         }
     }
+
     Ok(())
 }
 
@@ -146,14 +162,17 @@ fn check_unsubscribe(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePol
     if protocol == Protocol::V5 {
         properties::check(cursor, PropertyContext::Unsubscribe)?;
     }
+
     if cursor.is_empty() {
         return Err(Violation::Protocol); // MQTT-3.10.3-2
     }
+
     while !cursor.is_empty() {
         if names.read(cursor)?.is_empty() {
             return Err(Violation::Malformed); // MQTT-4.7.3-1
         }
     }
+
     Ok(())
 }
 
@@ -168,6 +187,7 @@ fn check_disconnect(cursor: &mut Cursor<'_>, protocol: Protocol) -> CheckResult<
             properties::check(cursor, PropertyContext::Disconnect)?;
         }
     }
+
     Ok(())
 }
 
@@ -177,12 +197,15 @@ fn check_auth(cursor: &mut Cursor<'_>) -> CheckResult<()> {
     if cursor.is_empty() {
         return Err(Violation::Protocol);
     }
+
     if !matches!(cursor.byte()?, 0x00 | 0x18 | 0x19) {
         return Err(Violation::Protocol);
     }
+
     if cursor.is_empty() {
         return Err(Violation::Protocol);
     }
+
     properties::check(cursor, PropertyContext::Auth).map(drop)
 }
 

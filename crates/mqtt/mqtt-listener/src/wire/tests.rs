@@ -52,10 +52,13 @@ fn a_bridge_gets_no_echo_and_its_messages_are_marked() {
         let is_bridge = bit != 0;
         bytes[level_at] |= bit;
         assert_eq!(as_connect(&bytes), as_connect(connect));
+
         let Ok(Some(Packet::Subscribe(subscribe))) = after(&bytes, b"\x82\x06\x00\x01\x00\x01t\x01") else {
             panic!("expected SUBSCRIBE")
         };
+
         assert_eq!([subscribe.filters[0].no_local, subscribe.filters[0].retain_as_published], [is_bridge; 2]);
+
         let mut publish = after(&bytes, b"\x30\x03\x00\x01t").unwrap().unwrap();
         assert_eq!(publish.message_mut().unwrap().properties.user.len(), usize::from(is_bridge));
     }
@@ -68,6 +71,7 @@ fn a_connect_is_decoded_from_any_fragmentation() {
             let wire = WireCodec::new(1000, NamePolicy::Any, false);
             let mut src = BytesMut::copy_from_slice(&bytes[..cut]);
             assert_eq!(wire.decode(&mut src), Ok(None), "{cut}");
+
             src.extend_from_slice(&bytes[cut..]);
             src.extend_from_slice(b"\xc0\x00\xe0\x00");
             assert!(matches!(wire.decode(&mut src), Ok(Some(Packet::Connect(_)))));
@@ -84,10 +88,12 @@ fn a_long_mqtt_31_connect_keeps_its_length_when_rewritten_as_311() {
         let mut body = b"\x00\x06MQIsdp\x03\x02\x00\x3c".to_vec();
         body.extend_from_slice(&u16::try_from(id_len).unwrap().to_be_bytes());
         body.extend(vec![b'i'; id_len]);
+
         let mut bytes = vec![0x10];
         if body.len() > 127 {
             bytes.push(u8::try_from(body.len() & 0x7F).unwrap() | 0x80);
         }
+
         bytes.push(u8::try_from(if body.len() > 127 { body.len() >> 7 } else { body.len() }).unwrap());
         bytes.extend(body);
         assert_eq!(as_connect(&bytes).client_id.len(), id_len);
@@ -100,6 +106,7 @@ fn non_mqtt_input_is_rejected_immediately() {
     assert_eq!(first(b"\xc0\x00"), Err(DecodeFault::NotMqtt), "MQTT-3.1.0-1");
     assert_eq!(first(b"\x10\x0a\x00\x04HTTP\x04\x02\x00\x00"), Err(DecodeFault::NotMqtt));
     assert_eq!(first(b"\x10\x02\x00\x04"), Err(DecodeFault::NotMqtt));
+
     for (name, level, fault) in [
         ("MQTT", 3, DecodeFault::UnsupportedLevel(3)),
         ("MQTT", 6, DecodeFault::UnsupportedLevel(6)),
@@ -124,6 +131,7 @@ fn the_flags_of_connect_are_checked() {
         body.extend_from_slice(rest);
         first(&[&[0x10, u8::try_from(body.len()).unwrap()], &body[..]].concat())
     };
+
     let malformed = Err(DecodeFault::Malformed(Some(Protocol::V311)));
     assert_eq!(v311(0x03, b""), malformed, "reserved");
     assert_eq!(v311(0x0A, b""), malformed, "will QoS without a will");
@@ -133,6 +141,7 @@ fn the_flags_of_connect_are_checked() {
     assert_eq!(v311(0x82, b""), Err(DecodeFault::NotMqtt), "user name missing: no answer");
     assert_eq!(v311(0x02, b"x"), malformed, "bytes after the end");
     assert!(matches!(v311(0xE6, b"\x00\x01w\x00\x01m\x00\x01u\x00\x01p"), Ok(Some(_))));
+
     let v5 = b"\x10\x11\x00\x04MQTT\x05\x42\x00\x00\x00\x00\x01c\x00\x01p";
     assert_eq!(as_connect(v5).password.map(|password| password.0), Some(b"p".to_vec()));
 }
@@ -151,9 +160,11 @@ fn an_empty_client_id_without_clean_session_is_named_as_such() {
 fn a_publish_is_decoded_only_when_complete() {
     let mut bytes = b"\x32\xf6\x03\x00\x01t\x00\x07".to_vec(); // 502 bytes follow, 497 of them payload
     bytes.extend([0; 497]);
+
     let wire = connected(V311);
     let mut src = BytesMut::copy_from_slice(&bytes[..400]);
     assert_eq!(wire.decode(&mut src), Ok(None));
+
     src.extend_from_slice(&bytes[400..]);
     let Ok(Some(Packet::Publish(publish))) = wire.decode(&mut src) else { panic!() };
     assert_eq!((publish.message.payload.len(), publish.message.qos), (497, QoS::AtLeastOnce));
@@ -164,16 +175,19 @@ fn a_length_inside_a_publish_that_reaches_beyond_it_is_malformed() {
     for connect in [V311, V5] {
         let protocol = connected(connect).protocol();
         let malformed = Err(DecodeFault::Malformed(protocol));
+
         // Topic of 100 bytes in a packet of 4, with enough bytes of other packets behind it.
         let mut bytes = b"\x30\x04\x00\x64ab".to_vec();
         bytes.extend([b'x'; 300]);
         assert_eq!(after(connect, &bytes), malformed);
         assert_eq!(after(connect, b"\x32\x04\x00\x01t\x00"), malformed, "half a packet identifier");
+
         let zero = after(connect, b"\x32\x06\x00\x01t\x00\x00\x00");
         assert_eq!(zero, Err(DecodeFault::ProtocolError(protocol)), "packet identifier 0");
         assert_eq!(after(connect, b"\x36\x05\x00\x01t\x00\x01"), malformed, "QoS 3");
         assert_eq!(after(connect, b"\x30\x01\x00"), malformed);
     }
+
     let reach = b"\x30\x05\x00\x01t\x7fx";
     assert_eq!(after(V5, reach), Err(DecodeFault::Malformed(Some(Protocol::V5))), "properties beyond the packet");
 }
@@ -197,10 +211,12 @@ fn reserved_bits_trailing_bytes_and_wrong_flags_are_malformed() {
         let protocol = connected(connect).protocol();
         assert_eq!(after(connect, bytes), Err(DecodeFault::Malformed(protocol)), "{bytes:02x?}");
     }
+
     for connect in [V311, V5] {
         assert_eq!(after(connect, b"\xc0\x01\x00"), Err(DecodeFault::NotMqtt), "PINGREQ with a body: no answer");
         assert_eq!(after(connect, b"\xc0\xff\xff\xff\xff\x01"), Err(DecodeFault::NotMqtt), "length of five bytes");
     }
+
     let retain_handling_3 = b"\x82\x07\x00\x01\x00\x00\x01a\x30";
     assert_eq!(after(V5, retain_handling_3), Err(DecodeFault::ProtocolError(Some(Protocol::V5))));
 }
@@ -232,6 +248,7 @@ fn a_length_of_five_bytes_or_more_than_it_needs_is_malformed() {
     ] {
         assert_eq!(frame::peek(bytes, u32::MAX), result, "{bytes:02x?}");
     }
+
     let whole = frame::peek(b"\x30\x80\x01", u32::MAX).unwrap().unwrap();
     assert_eq!(whole.len(), 131);
 }
@@ -255,6 +272,7 @@ fn no_bytes_make_the_decoder_panic_or_loop() {
         state ^= state << 17;
         usize::try_from(state >> 40).unwrap()
     };
+
     let seeds: [&[u8]; 6] = [
         V31,
         V5,
@@ -263,6 +281,7 @@ fn no_bytes_make_the_decoder_panic_or_loop() {
         b"\x62\x04\x00\x01\x92\x00",
         b"\xe0\x07\x00\x05\x11\x00\x00\x00\x09",
     ];
+
     for round in 0..30_000 {
         let connect = [V31, V311, V5][round % 3];
         let wire = connected(connect);
@@ -271,6 +290,7 @@ fn no_bytes_make_the_decoder_panic_or_loop() {
             let place = random() % bytes.len();
             bytes[place] = u8::try_from(random() % 256).unwrap();
         }
+
         bytes.truncate(1 + random() % bytes.len());
         let mut src = BytesMut::copy_from_slice(&bytes);
         for _ in 0..8 {
@@ -327,8 +347,10 @@ fn control_characters_pass_unless_plain_names_are_asked_for() {
     let publish = b"\x30\x04\x00\x01\x1f\x00";
     assert!(matches!(first(connect), Ok(Some(Packet::Connect(_)))));
     assert!(matches!(after(V5, publish), Ok(Some(Packet::Publish(_)))));
+
     let plain = || WireCodec::new(1000, NamePolicy::Strict, false);
     assert_eq!(decode_with(&plain(), connect), Err(DecodeFault::EmptyClientId(Protocol::V5)));
+
     let wire = plain();
     assert!(decode_with(&wire, V5).is_ok());
     assert_eq!(decode_with(&wire, publish), Err(DecodeFault::Malformed(Some(Protocol::V5))));
@@ -360,8 +382,10 @@ fn a_message_may_expire_at_once() {
         assert_eq!(got.message.properties.content_type.as_deref(), content_type);
         assert_eq!(got.message.payload, b"\x00\x00\x00\x00p");
     }
+
     let later = after(V5, b"\x30\x0a\x00\x01t\x05\x02\x00\x00\x01\x00p");
     assert!(matches!(later, Ok(Some(Packet::Publish(got))) if got.message.properties.expiry_s == Some(256)));
+
     let will = b"\x10\x1d\x00\x04MQTT\x05\x06\x00\x3c\x00\x00\x04cli5\x05\x02\x00\x00\x00\x00\x00\x01t\x00\x01p";
     let message = as_connect(will).will.unwrap().message;
     assert_eq!((message.properties.expiry_s, message.topic.as_str(), message.payload), (Some(0), "t", b"p".to_vec()));

@@ -72,11 +72,14 @@ async fn connect_as(world: &World, account: &str) -> crate::raw::Raw {
     let mut raw = world.open().await;
     raw.send(&v5_with("c", 0, &properties("back", account.as_bytes()))).await;
     assert_eq!(raw.packet().await, auth(0x18, "back", b"abc"));
+
     raw.send(&auth(0x18, "back", b"cba")).await;
     let connack = raw.packet().await;
     assert_eq!((connack[0], connack[3]), (0x20, 0), "{connack:02x?}");
+
     let told = properties("back", b"ok");
     assert!(connack.windows(told.len()).any(|part| part == told), "{connack:02x?}");
+
     raw
 }
 
@@ -95,6 +98,7 @@ async fn a_wrong_answer_and_a_method_that_is_not_known_are_refused_without_a_cla
     let mut raw = world.open().await;
     raw.send(&v5_with("c", 0, &properties("back", b"ada"))).await;
     assert_eq!(raw.packet().await, auth(0x18, "back", b"abc"));
+
     raw.send(&auth(0x18, "back", b"abc")).await;
     assert_eq!(raw.rest().await[..4], [0x20, 3, 0, 0x87]);
     assert_eq!(world.refused(&v5_with("c", 0, &properties("other", b""))).await[..4], [0x20, 3, 0, 0x8C]);
@@ -116,11 +120,14 @@ async fn reauthentication_must_use_the_same_user() {
     let mut raw = connect_as(&world, "ada").await;
     raw.send(&auth(0x19, "back", b"ada")).await;
     assert_eq!(raw.packet().await, auth(0x18, "back", b"abc"));
+
     raw.is_alive().await;
     raw.send(&auth(0x18, "back", b"cba")).await;
     assert_eq!(raw.packet().await, auth(0x00, "back", b"ok"));
+
     raw.send(&auth(0x19, "back", b"eve")).await;
     assert_eq!(raw.packet().await, auth(0x18, "back", b"abc"));
+
     raw.send(&auth(0x18, "back", b"cba")).await;
     assert_eq!(raw.rest().await, b"\xe0\x01\x87");
 }
@@ -131,6 +138,7 @@ async fn a_flood_does_not_postpone_the_deadline_of_a_reauthentication() {
     let mut raw = connect_as(&world, "ada").await;
     raw.send(&auth(0x19, "back", b"ada")).await;
     assert_eq!(raw.packet().await, auth(0x18, "back", b"abc"));
+
     let burst = publish_v5("t", b"").repeat(10_000);
     let mut flood = tokio::task::JoinSet::new();
     flood.spawn(async move { while raw.0.write_all(&burst).await.is_ok() {} });

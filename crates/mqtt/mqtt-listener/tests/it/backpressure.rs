@@ -72,15 +72,19 @@ async fn acknowledgements_overtake_waiting_publishes_which_keep_their_order() {
     let mut subscriber = world.subscriber(&v311("a", 60)).await;
     let mut publisher = world.connect(&v311("b", 60)).await;
     publisher.send(&publish(0x34, 1, b"", b"")).await;
+
     let id = subscriber.packet().await[5..7].to_vec();
     world.admission.over_quota.store(true, Ordering::SeqCst);
+
     let publishes: Vec<_> = (1..=20).flat_map(|id| [0x32, 5, 0, 1, b'u', 0, id]).collect();
     subscriber.send(&[&publishes[..], &[0x50, 2], &id].concat()).await;
     assert_eq!(subscriber.packet().await, [0x62, 2, id[0], id[1]]);
+
     world.admission.over_quota.store(false, Ordering::SeqCst);
     for id in 1..=20 {
         assert_eq!(subscriber.packet().await, [0x40, 2, 0, id]);
     }
+
     subscriber.is_alive().await;
 }
 
@@ -104,9 +108,11 @@ async fn a_slowed_publisher_with_full_buffers_stays_connected_until_it_closes() 
     let world = rate_limited().await;
     let mut raw = world.connect(&v311("a", 1)).await;
     flood(&mut raw).await;
+
     for _ in 0..40 {
         assert_eq!(raw.packet().await, [0x40, 2, 0, 1]);
     }
+
     drop(raw);
     assert_released_soon(&world, DisconnectReason::ConnectionLost).await;
 }

@@ -22,9 +22,11 @@ async fn left(world: &World, ends_its_side: bool) -> Raw {
     let released = world.store.released().len();
     world.store.hold();
     raw.send(DISCONNECT).await;
+
     if ends_its_side {
         raw.0.shutdown().await.unwrap();
     }
+
     until("the release", || world.store.released().len() > released).await;
     raw
 }
@@ -57,6 +59,7 @@ async fn a_lost_lease_immediately_closes_a_disconnecting_client() {
             world.broker.drainer.wait_all_closed(Duration::from_millis(1000)).await,
             "without an answer to its release"
         );
+
         raw.closed().await;
         world.store.answer();
         world.lease.begin_next();
@@ -87,8 +90,10 @@ async fn a_disconnect_is_honoured_while_deliveries_are_in_flight() {
         let mut raw = world.subscriber(&v311("a", 60)).await;
         raw.send(DISCONNECT).await;
         world.broker.delivery.deliver_local(message("t", vec![0; 100]));
+
         // Resets the connection, with a message unread.
         drop(raw);
+
         while world.store.released().len() <= number {
             world.broker.delivery.deliver_local(message("t", vec![0; 100]));
             tokio::task::yield_now().await;
@@ -105,11 +110,13 @@ async fn a_disconnect_is_honoured_after_an_uncommitted_publish() {
             .await;
     let (answer, waiting) = oneshot::channel();
     *retained.kept_late.lock().unwrap() = Some(waiting);
+
     let mut raw = world.connect(&v311("a", 60)).await;
     raw.send(&[&publish(0x33, 5, b"", b"1")[..], &publish(0x32, 5, b"", b"2"), DISCONNECT].concat()).await;
     raw.0.shutdown().await.unwrap();
     sees_nothing(&raw).await;
     answer.send(()).unwrap();
+
     raw.closed().await;
     assert_eq!(world.store.released()[0].1, DisconnectReason::Normal);
     assert_eq!(world.peers.published.lock().unwrap().len(), 2);
@@ -132,11 +139,13 @@ async fn a_client_need_not_wait_for_connack_to_publish_and_leave() {
     for ends_early in [false, true] {
         let released = world.store.released().len();
         world.store.hold();
+
         let mut raw = world.open().await;
         raw.send(&[&v311("a", 60)[..], &publish(0x32, 5, b"", b"1"), DISCONNECT].concat()).await;
         if ends_early {
             drop(raw);
         }
+
         until("the claim", || world.store.asked() > released).await;
         world.store.answer();
         until("the release", || world.store.released().len() > released).await;
@@ -152,10 +161,12 @@ async fn a_reconnect_claims_only_after_a_waiting_disconnect_is_released() {
     let world = World::extended(Limits::default(), extensions).await;
     let (_never_committed, waiting) = oneshot::channel();
     *retained.kept_late.lock().unwrap() = Some(waiting);
+
     let mut old = world.connect(&v311("a", 60)).await;
     old.send(&[&publish(0x33, 5, b"", b"1")[..], DISCONNECT].concat()).await;
     old.0.shutdown().await.unwrap();
     sees_nothing(&old).await;
+
     let _new = world.connect(&v311("a", 60)).await;
     assert_eq!(world.store.released()[0].1, DisconnectReason::Normal);
 }
@@ -182,6 +193,7 @@ async fn a_retained_publish_waits_for_a_pending_read_only_until_its_connection_e
         Takeover,
         Drain,
     }
+
     for end in [End::Disconnect, End::Close, End::Takeover, End::Drain] {
         // No task serves the reads, so they stay pending.
         let retained = Arc::new(FakeRetained::default());
@@ -189,10 +201,12 @@ async fn a_retained_publish_waits_for_a_pending_read_only_until_its_connection_e
         let world = World::extended(Limits::default(), extensions).await;
         let mut raw = world.connect(&v311("a", 60)).await;
         raw.send(&subscribe_v3("#")).await;
+
         raw.packet().await;
         raw.send(&[publish(0x33, 5, b"", b"1"), publish(0x33, 6, b"", b"2")].concat()).await;
         sees_nothing(&raw).await;
         assert!(retained.kept.lock().unwrap().is_empty());
+
         match end {
             End::Disconnect => raw.send(DISCONNECT).await,
             End::Close => raw.0.shutdown().await.unwrap(),
@@ -205,6 +219,7 @@ async fn a_retained_publish_waits_for_a_pending_read_only_until_its_connection_e
                 drain.finish(Duration::from_secs(10)).await;
             }
         }
+
         let stored = until("both messages", || retained.kept.lock().unwrap().len() == 2);
         timeout(Duration::from_secs(5), stored).await.expect("they must not wait for the read's timeout");
     }

@@ -14,6 +14,7 @@ async fn a_first_packet_other_than_connect_closes_silently() {
         raw.send(bytes).await;
         raw.closed().await;
     }
+
     until("all sockets to be counted out", || world.broker.sockets.count() == 0).await;
     assert_eq!(world.store.asked(), 0);
 }
@@ -67,11 +68,14 @@ async fn an_open_connection_that_breaks_a_rule_ends_with_the_code_and_its_claim_
     ] {
         let mut raw = world.connect(&v5("c", 60)).await;
         raw.send(&bad).await;
+
         let rest = raw.rest().await;
         assert_eq!(rest, [0xE0, 1, code], "{bad:02x?}: {rest:02x?}");
+
         ends += 1;
         until("the release", || world.store.released().len() == ends).await;
         assert_eq!(world.store.released()[ends - 1].1, DisconnectReason::ProtocolError);
+
         let mut raw = world.connect(&v311("c", 60)).await;
         raw.send(b"\x00\x00").await;
         raw.closed().await;

@@ -49,6 +49,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
             len |= usize::from(byte & 0x7F) << shift;
             shift += 7;
         }
+
         packet.extend(self.exactly(len).await);
         packet
     }

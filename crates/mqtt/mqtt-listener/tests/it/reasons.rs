@@ -43,9 +43,11 @@ async fn refusals_are_explained() {
     let [puback, suback, disconnect] = refusals(world.connect(&v5_with("a", 60, b"")).await).await;
     let words = why("not authorized to publish to this topic");
     assert_eq!(puback, packet(0x40, &[&b"\x00\x01\x87"[..], &words].concat()));
+
     let words = why("not authorized to subscribe to a filter");
     assert_eq!(suback, packet(0x90, &[&b"\x00\x01"[..], &words, b"\x87"].concat()));
     assert_eq!(disconnect, packet(0xE0, &[&b"\x81"[..], &why("a packet is malformed")].concat()));
+
     world.admission.denied.store(true, Ordering::SeqCst);
     assert_eq!(
         world.refused(&v5_with("a", 60, b"")).await,

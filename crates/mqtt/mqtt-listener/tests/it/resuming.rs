@@ -67,22 +67,28 @@ async fn messages_that_came_meanwhile_are_delivered_on_return_and_unacknowledged
         let mut reader = connect(&world, &kept, false).await;
         reader.send(&if none.is_empty() { subscribe_v3("t") } else { subscribe_v5("t") }).await;
         reader.packet().await;
+
         let mut writer = world.connect(&crate::raw::v311("w", 60)).await;
         writer.send(&publish(0x32, 1, b"", b"1")).await;
         assert_eq!(reader.packet().await, publish(0x32, 1, none, b"1"));
+
         writer.packet().await;
         leave(&world, reader, b"").await;
         writer.send(&publish(0x30, 1, b"", b"")[..]).await;
         writer.send(&publish(0x34, 2, b"", b"2")).await;
         writer.packet().await;
+
         let mut reader = connect(&world, &kept, true).await;
         assert_eq!(reader.packet().await, publish(0x3A, 1, none, b"1"), "with DUP");
         assert_eq!(reader.packet().await, publish(0x34, 2, none, b"2"), "without, and no QoS 0");
+
         reader.send(b"\x40\x02\x00\x01\x50\x02\x00\x02").await;
         assert!(is_pubrel(&reader.packet().await));
+
         leave(&world, reader, DISCONNECT).await;
         let mut reader = connect(&world, &kept, true).await;
         assert!(is_pubrel(&reader.packet().await), "again");
+
         reader.send(b"\x70\x02\x00\x02").await;
         reader.is_alive().await;
         leave(&world, reader, DISCONNECT).await;
@@ -94,9 +100,11 @@ async fn a_clean_start_discards_the_session_and_an_expiry_of_zero_ends_it() {
     let (world, _tasks) = with_inboxes(Extensions::default()).await;
     let raw = connect(&world, &v311_kept("a"), false).await;
     leave(&world, raw, b"").await;
+
     let raw = connect(&world, &crate::raw::v311("a", 60), false).await;
     leave(&world, raw, b"").await;
     let raw = connect(&world, &v5_kept("a"), false).await;
+
     // DISCONNECT with session expiry 0.
     leave(&world, raw, b"\xe0\x07\x00\x05\x11\x00\x00\x00\x00").await;
     connect(&world, &v5_kept("a"), false).await;
@@ -106,9 +114,11 @@ async fn a_clean_start_discards_the_session_and_an_expiry_of_zero_ends_it() {
 async fn an_undelivered_qos_2_publish_is_accepted_again_after_reconnect() {
     let (world, _tasks) = with_inboxes(Extensions::default()).await;
     world.admission.over_quota.store(true, Ordering::SeqCst);
+
     let first = connect(&world, &v311_kept("w"), false).await;
     leave(&world, first, &publish(0x34, 5, b"", b"late")).await;
     world.admission.over_quota.store(false, Ordering::SeqCst);
+
     let mut second = connect(&world, &v311_kept("w"), true).await;
     second.send(&publish(0x3C, 5, b"", b"late")).await;
     assert_eq!(second.packet().await, b"\x50\x02\x00\x05");
@@ -124,6 +134,7 @@ async fn an_mqtt_3_publish_that_fails_after_disconnect_is_not_acknowledged() {
     *retained.kept_late.lock().unwrap() = Some(waiting);
     *retained.refuse.lock().unwrap() = Some(RetainError::Unavailable);
     leave(&world, first, &publish(0x35, 5, b"", b"lost")).await;
+
     let mut second = connect(&world, &v311_kept("w"), true).await;
     second.send(&publish(0x3D, 5, b"", b"lost")).await;
     second.is_alive().await;
@@ -131,6 +142,7 @@ async fn an_mqtt_3_publish_that_fails_after_disconnect_is_not_acknowledged() {
     second.is_alive().await;
     leave(&world, second, b"").await;
     *retained.refuse.lock().unwrap() = None;
+
     let mut third = connect(&world, &v311_kept("w"), true).await;
     third.send(&publish(0x3D, 5, b"", b"lost")).await;
     assert_eq!(third.packet().await, b"\x50\x02\x00\x05");

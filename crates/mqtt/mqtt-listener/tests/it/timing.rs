@@ -24,9 +24,11 @@ async fn b_007_b_020_a_silent_client_is_closed_at_one_and_a_half_times_its_keep_
     let mut web = Web::connect(world.ws(), &v311("web", 1)).await;
     let rest = five.rest().await;
     assert!(rest == b"\xe0\x01\x8d" || rest == b"\xe0\x02\x8d\x00", "{rest:02x?}");
+
     three.closed().await;
     web.closed().await;
     assert_about(start.elapsed(), 1500);
+
     until("three releases", || world.store.released().len() == 3).await;
     assert!(world.store.released().iter().all(|(_, reason)| *reason == DisconnectReason::KeepaliveTimeout));
 }
@@ -39,6 +41,7 @@ async fn b_120_a_client_that_pings_stays_and_is_closed_counting_from_its_last_pa
         tokio::time::sleep(Duration::from_millis(900)).await;
         raw.is_alive().await;
     }
+
     let last = Instant::now();
     raw.closed().await;
     assert_about(last.elapsed(), 1500);
@@ -53,11 +56,14 @@ async fn a_keep_alive_change_applies_without_closing_the_connection() {
         let client_id = ClientId::new(client).unwrap();
         world.broker.data_plane.change_local_keep_alive(&client_id, Epoch(epoch), keep_alive_s).await.unwrap();
     }
+
     let last = Instant::now();
     shorter.is_alive().await;
+
     let rest = shorter.rest().await;
     assert!(rest == b"\xe0\x01\x8d" || rest == b"\xe0\x02\x8d\x00", "{rest:02x?}");
     assert_about(last.elapsed(), 1500);
+
     // Its own would have ended it by now.
     longer.is_alive().await;
 }
@@ -67,17 +73,20 @@ async fn a_client_stays_alive_while_slowly_receiving_a_large_message() {
     let world = World::new().await;
     let mut slow = world.subscriber(&v5("slow", 1)).await;
     let mut writer = world.connect(&v311("w", 0)).await;
+
     // More than the kernel keeps for it on both sides.
     let payload = vec![7; 1_000_000];
     let messages = 16;
     for _ in 0..messages {
         writer.send(&publish_v3("t", &payload)).await;
     }
+
     writer.is_alive().await;
     for _ in 0..6 {
         tokio::time::sleep(Duration::from_millis(500)).await;
         slow.send(PINGREQ).await;
     }
+
     let mut answered = 0;
     let mut taken = 0;
     while (taken, answered) != (messages, 6) {
@@ -101,8 +110,10 @@ async fn a_large_packet_may_take_longer_than_the_keep_alive() {
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     assert_eq!(slow.packet().await[..4], *b"\x40\x03\x00\x07");
+
     // One that stops amid a packet is found as any other.
     slow.send(&message[..20_000]).await;
+
     let last = Instant::now();
     let rest = slow.rest().await;
     assert!(rest.starts_with(b"\xe0") && rest[2] == 0x8D, "{rest:02x?}");
@@ -117,8 +128,10 @@ async fn a_packet_of_the_client_comes_through_while_a_large_message_waits_for_it
     for _ in 0..16 {
         writer.send(&publish_v3("t", &[7; 1_000_000])).await;
     }
+
     writer.send(&subscribe_v3("up")).await;
     writer.packet().await;
+
     // It reads nothing meanwhile, and its own message is larger than what is read ahead.
     both.send(&publish_v3("up", &[1; 200_000])).await;
     assert_eq!(writer.packet().await, publish_v3("up", &[1; 200_000]));
@@ -131,13 +144,16 @@ async fn b_123_a_socket_without_connect_is_closed_silently_at_its_deadline() {
     let mut silent = world.open().await;
     let mut half = world.open().await;
     half.send(&v311("a", 60)[..7]).await;
+
     let mut web = Raw::open(world.ws()).await;
     web.send(b"GET /mqtt HTTP/1.1\r\n").await;
+
     let mut upgraded = Web::open(world.ws()).await;
     silent.closed().await;
     half.closed().await;
     web.closed().await;
     upgraded.closed().await;
     assert_about(start.elapsed(), 400);
+
     until("all sockets to be counted out", || world.broker.sockets.count() == 0).await;
 }

@@ -63,6 +63,7 @@ impl World {
             peers: peers.clone(),
             connections: Connections::default(),
         };
+
         let broker = Broker::new(broker, dependencies, extensions);
         let listeners = MqttListeners::start(config, broker.clone()).await.unwrap();
         World { broker, listeners, store, lease, admission, peers }

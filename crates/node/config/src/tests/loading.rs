@@ -21,6 +21,7 @@ fn without_any_configuration_there_is_a_single_node_on_loopback() {
     assert_eq!(loaded.config, Config::default());
     assert!(loaded.origins.is_empty());
     assert_eq!(loaded.warnings, Vec::<String>::new());
+
     let config = loaded.config;
     assert_eq!(config.node.data_dir, PathBuf::from("rollcall-data"));
     assert_eq!((config.cluster.expect_nodes, config.cluster.partitions, config.cluster.replicas), (1, 6, 3));
@@ -28,6 +29,7 @@ fn without_any_configuration_there_is_a_single_node_on_loopback() {
     assert_eq!(config.cluster.offline_record_keep_s, 604_800);
     assert_eq!(config.listeners.mqtt.unwrap().to_string(), "127.0.0.1:1883");
     assert_eq!(config.listeners.http.unwrap().to_string(), "127.0.0.1:8080");
+
     assert_eq!(config.listeners.admin.unwrap().to_string(), "127.0.0.1:8081");
     assert_eq!(config.listeners.mesh.to_string(), "127.0.0.1:7400");
     assert_eq!((config.listeners.mqtts, config.listeners.ws), (None, None));
@@ -64,10 +66,12 @@ fn the_three_node_example_parses_correctly() {
         &[],
     )
     .unwrap();
+
     assert_eq!(loaded.warnings, Vec::<String>::new());
     assert_eq!(loaded.config.cluster.seeds.len(), 3);
     assert_eq!(loaded.config.cluster.secret.as_ref().unwrap().reveal(), "change-me-to-a-long-random-text");
     assert_eq!(loaded.config.limits.messages_per_second, 100_000);
+
     let user = &loaded.config.auth.bootstrap_users[0];
     assert_eq!((user.username.as_str(), user.role), ("user0", Role::Client));
     assert_eq!(user.password, Some(Secret::new("secret0")));
@@ -96,12 +100,14 @@ fn the_environment_wins_over_the_file_and_is_named_as_the_origin() {
         ],
     )
     .unwrap();
+
     let config = &loaded.config;
     assert_eq!(config.cluster.lease_ms, 7_000);
     assert_eq!(config.cluster.name, "lab");
     assert_eq!(config.cluster.seeds, ["127.0.0.1:7401", "127.0.0.1:7402"]);
     assert_eq!(config.node.profile, Profile::Conformance);
     assert_eq!(config.listeners.ws.unwrap().to_string(), "[::1]:8083");
+
     assert_eq!(config.listeners.admin, None);
     assert!(config.listeners.proxy_protocol);
     assert_eq!(config.cluster.tls.as_ref().unwrap().ca_file, PathBuf::from("ca.pem"));
@@ -123,6 +129,7 @@ fn lists_of_tables_can_be_set_whole_or_by_index() {
         ],
     )
     .unwrap();
+
     let users = &loaded.config.auth.bootstrap_users;
     assert_eq!(users.len(), 2);
     assert_eq!(users[0].password, Some(Secret::new("y")));
@@ -145,6 +152,7 @@ fn lists_of_tables_can_be_set_whole_or_by_index() {
         ],
     )
     .unwrap();
+
     let auth = &loaded.config.auth;
     assert_eq!(auth.bootstrap_users.iter().map(|user| user.username.as_str()).collect::<Vec<_>>(), ["c", "d"]);
     assert_eq!(auth.bootstrap_users[1].password, Some(Secret::new("u")));
@@ -190,6 +198,7 @@ fn secrets_are_read_from_their_files_without_the_line_end() {
         &[("ROLLCALL_ADMIN_PASSWORD_FILE", admin.to_str().unwrap())],
     )
     .unwrap();
+
     assert_eq!(loaded.config.auth.bootstrap_users[0].password, Some(Secret::new("pass word")));
     assert_eq!(loaded.config.cluster.secret, Some(Secret::new("s3cret")));
     assert_eq!(loaded.config.auth.admin_password, Some(Secret::new("root")));
@@ -207,6 +216,7 @@ fn accepted_secrets_are_read_from_a_list_a_variable_or_a_file_and_are_redacted()
         assert_eq!(loaded.config.cluster.secrets().collect::<Vec<_>>(), ["used", "first", "second"]);
         assert!(!format!("{:?}", loaded.entries()).contains("first"));
     }
+
     let loaded = load(&format!("[cluster]\nsecret = 'used'\naccepted_secrets_file = {file:?}"), &[]).unwrap();
     assert_eq!(loaded.config.cluster.secrets().collect::<Vec<_>>(), ["used", "two\nlines"]);
 }
@@ -247,6 +257,7 @@ fn a_secret_file_that_is_missing_or_empty_or_doubled_is_refused() {
         let sentences = refused(&text, &[]);
         assert!(sentences[0].contains(expected), "{sentences:?}");
     }
+
     let both =
         refused("", &[("ROLLCALL_ADMIN_PASSWORD", "x"), ("ROLLCALL_ADMIN_PASSWORD_FILE", empty.to_str().unwrap())]);
     assert!(both[0].contains("are both set"), "{both:?}");
@@ -262,9 +273,11 @@ fn secrets_are_redacted_in_all_output() {
     let shown = format!("{loaded:?} {:#?} {:?}", loaded.config, loaded.entries());
     assert!(!shown.contains("hush-hush"), "{shown}");
     assert!(!toml::to_string(&loaded.config).unwrap().contains("hush-hush"));
+
     let syntax = load("[cluster]\nsecret = hush-hush", &[]).unwrap_err();
     assert!(matches!(syntax, ConfigError::Syntax { line: 2, .. }), "{syntax:?}");
     assert!(!syntax.to_string().contains("hush-hush"), "{syntax}");
+
     let kind = refused("[[auth.bootstrap_users]]\nusername = \"hush-hush:\"\npassword = 5", &[]);
     assert!(kind[0].contains("password must be a quoted string"), "{kind:?}");
 }
@@ -276,12 +289,14 @@ fn the_listing_shows_each_key_with_where_it_came_from() {
         &[("ROLLCALL_NODE__NAME", "n7")],
     )
     .unwrap();
+
     let entries = loaded.entries();
     let entry = |path: &str| entries.iter().find(|entry| entry.path == path).unwrap();
     assert_eq!(entry("node.name").value.as_deref(), Some("\"n7\""));
     assert_eq!(entry("node.name").origin, Origin::Environment("ROLLCALL_NODE__NAME".to_owned()));
     assert_eq!(entry("cluster.secret").value.as_deref(), Some("\"***\""));
     assert_eq!(entry("cluster.lease_ms").value.as_deref(), Some("5000"));
+
     assert_eq!(entry("cluster.lease_ms").origin, Origin::Default);
     assert_eq!(entry("cluster.tls.ca_file").value, None);
     assert_eq!(entry("listeners.mqtts").value.as_deref(), Some("\"off\""));
@@ -316,6 +331,7 @@ fn spools_fit_beside_the_inboxes_unless_their_limit_is_set() {
     let volume = |size| ("ROLLCALL_VOLUME_SIZE", size);
     let inboxes = |bytes| ("ROLLCALL_LIMITS__INBOX_BYTES", bytes);
     let mib = |file: &str, set: &[(&str, &str)]| load(file, set).unwrap().config.integration.spool_bytes >> 20;
+
     let sizes = ["1Gi", "8Gi", "16Gi", "20Gi", "24Gi", "1Ti"];
     assert_eq!(sizes.map(|size| mib("", &[volume(size)])), [64, 512, 1024, 2048, 4096, 4096]);
     assert_eq!(mib("[limits]\ninbox_bytes = 1000", &[volume("8Gi")]), 2048);

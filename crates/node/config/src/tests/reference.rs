@@ -54,6 +54,7 @@ fn everything_set() -> Config {
         accepted_secrets_file: path(),
         tls: Some(MeshTls { ca_file: "x".into(), cert_file: "x".into(), key_file: "x".into() }),
     };
+
     config.listeners.tls = vec![ListenerTls {
         cert_file: "x".into(),
         key_file: "x".into(),
@@ -61,28 +62,33 @@ fn everything_set() -> Config {
         client_ca_file: path(),
         ..ListenerTls::default()
     }];
+
     let jwt = JwtConfig::default();
     config.auth.jwt = JwtConfig { secret: Some(Secret::new("x")), secret_file: path(), public_key_file: path(), ..jwt };
     config.limits.client_queue_messages = Some(1);
     config.limits.client_queue_bytes = Some(1);
     config.limits.retained_messages = Some(1);
+
     config.limits.retained_bytes = Some(1);
     config.auth.backup_token = Some(Secret::new("x"));
     config.auth.backup_token_file = path();
     config.auth.jwks.ca_file = path();
     config.auth.http.ca_file = path();
+
     let postgres = &mut config.auth.postgres;
     postgres.password = Some(Secret::new("x"));
     postgres.password_file = path();
     postgres.ca_file = path();
     postgres.cert_file = path();
     postgres.key_file = path();
+
     config.auth.bootstrap_users = vec![BootstrapUser {
         username: String::new(),
         password: Some(Secret::new("x")),
         password_file: path(),
         role: Role::Client,
     }];
+
     let policy = BootstrapPolicy::default();
     config.auth.bootstrap_policies = vec![BootstrapPolicy {
         name: policy.name,
@@ -95,6 +101,7 @@ fn everything_set() -> Config {
         qos: policy.qos,
         retain: policy.retain,
     }];
+
     config
 }
 
@@ -132,9 +139,11 @@ fn default_of(key: &Key) -> Option<String> {
                 "auth.bootstrap_policies" => Table::try_from(BootstrapPolicy::default()),
                 other => panic!("{other} has no entry here"),
             };
+
             entry.unwrap().get(name).cloned()
         }
     };
+
     // In an entry of a list, and for a file, the empty text is no default but what is missing.
     value.map(|value| value.to_string()).filter(|text| !(text == "\"\"" && key.path.contains("[]")))
 }
@@ -146,6 +155,7 @@ fn render_example() -> String {
          # Every key can also be set by an environment variable, which overrides the file: ROLLCALL_<SECTION>__<KEY>,\n\
          # such as ROLLCALL_CLUSTER__LEASE_MS. In [limits], 0 is off.\n",
     );
+
     let mut section = "";
     for key in KEYS {
         let (parent, name) = key.path.rsplit_once('.').unwrap();
@@ -154,8 +164,10 @@ fn render_example() -> String {
         if key.kind == ValueKind::Tables {
             continue;
         }
+
         if parent != section {
             section = parent;
+
             let header = match parent.strip_suffix("[]") {
                 Some(list) => {
                     let list_key = KEYS.iter().find(|key| key.path == list).unwrap();
@@ -169,6 +181,7 @@ fn render_example() -> String {
             };
             writeln!(text, "{mark}{header}").unwrap();
         }
+
         writeln!(text, "# {}", key.description).unwrap();
         match default_of(key) {
             Some(default) => writeln!(text, "{mark}{name} = {default}").unwrap(),
@@ -177,6 +190,7 @@ fn render_example() -> String {
             None => writeln!(text, "#{name} = \"\"").unwrap(),
         }
     }
+
     text
 }
 
@@ -189,10 +203,12 @@ fn render_page() -> String {
             section = top;
             write!(text, "\n### `[{top}]`\n\n| key | default | meaning |\n|---|---|---|\n").unwrap();
         }
+
         let default = match default_of(key) {
             Some(default) => format!("`{default}`"),
             None => "–".to_owned(),
         };
+
         let values = match key.kind {
             ValueKind::Choice(words) => format!(" One of {}.", list(words)),
             ValueKind::ChoiceList(words) => format!(" Any of {}.", list(words)),
@@ -200,10 +216,12 @@ fn render_page() -> String {
         };
         writeln!(text, "| `{}` | {default} | {}{values} |", key.path, key.description.replace('|', "\\|")).unwrap();
     }
+
     text.push_str("\n### When a limit is reached\n\n| limit | metric that grows |\n|---|---|\n");
     for limit in rollcall_quota::LIMIT_KEYS.iter().filter(|limit| !limit.metric.is_empty()) {
         writeln!(text, "| `limits.{}` | `{}` |", limit.key, limit.metric).unwrap();
     }
+
     text.push('\n');
     text
 }
@@ -233,6 +251,7 @@ fn every_field_is_a_key_and_every_key_is_a_field() {
 fn every_key_can_be_set_by_its_variable_and_is_then_shown_with_it() {
     for key in KEYS.iter().filter(|key| key.kind != ValueKind::Tables) {
         let variable = key.variable().replace("__N__", "__0__");
+
         // Values that differ from every default; some contradict other keys, which is another test's business.
         let value = match key.kind {
             ValueKind::Text | ValueKind::Secret => "abc".to_owned(),
@@ -245,6 +264,7 @@ fn every_key_can_be_set_by_its_variable_and_is_then_shown_with_it() {
             ValueKind::TextList => "a:1,b:2".to_owned(),
             ValueKind::Tables => unreachable!(),
         };
+
         match load("", &[(&variable, &value)]) {
             Ok(loaded) => {
                 let place = key.path.replace("[]", "[0]");
@@ -296,6 +316,7 @@ fn the_examples_on_the_reference_page_are_valid() {
     let page = fs::read_to_string(PAGE).unwrap();
     let examples: Vec<&str> = page.split("```toml\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
     assert!(!examples.is_empty());
+
     let scratch = Scratch::new();
     for example in examples {
         let path = scratch.file("example.toml", example);

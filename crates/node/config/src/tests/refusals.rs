@@ -18,11 +18,13 @@ fn unknown_keys_are_refused_with_the_nearest_known_name() {
     only("[clutser]\nname = \"a\"", &[], "unknown key clutser; did you mean");
     only("naem = \"n1\"", &[], "unknown key naem");
     only("[cluster.tls]\nca_fiel = \"a\"", &[], "did you mean cluster.tls.ca_file?");
+
     only(
         "[[listeners.tls]]\ncertfile = \"a\"",
         &[],
         "unknown key listeners.tls[0].certfile; did you mean listeners.tls[].cert_file?",
     );
+
     only("[[auth.bootstrap_users]]\nuser = \"a\"", &[], "did you mean auth.bootstrap_users[].username?");
     only("\"node.name\" = \"n1\"", &[], "unknown field");
     only(
@@ -30,11 +32,13 @@ fn unknown_keys_are_refused_with_the_nearest_known_name() {
         &[("ROLLCALL_CLUSTER__LEASE", "1")],
         "unknown key in environment variable ROLLCALL_CLUSTER__LEASE; did you mean ROLLCALL_CLUSTER__LEASE_MS?",
     );
+
     only(
         "",
         &[("ROLLCALL_CLUSTER_LEASE_MS", "1")],
         "unknown environment variable ROLLCALL_CLUSTER_LEASE_MS; did you mean ROLLCALL_CLUSTER__LEASE_MS?",
     );
+
     only(
         "",
         &[("ROLLCALL_AUTH__BOOTSTRAP_USERS", "[{ user = \"a\" }]")],
@@ -56,28 +60,33 @@ fn a_type_error_names_the_expected_type() {
     only("[cluster]\nseeds = \"a:1\"", &[], "cluster.seeds must be a list of quoted strings");
     only("[cluster]\ntls = 5", &[], "cluster.tls must be a table");
     only("[listener]\nmqtt = \"off\"", &[], "did you mean listeners?");
+
     only("[node]\nname = n1", &[], "text must be in quotes");
     only("[node]\ndata_dir = \"C:\\data\"", &[], "put the text in single quotes");
     only("cluster = 5", &[], "cluster must be a table");
     only("[listeners]\nmqtt = \"localhost\"", &[], "listeners.mqtt must be an IP address with a port");
     only("[listeners]\nmesh = \"off\"", &[], "listeners.mesh must be an IP address with a port");
     only("[listeners]\ntls = 5", &[], "listeners.tls must be a list of tables");
+
     only(
         "[node]\nprofile = \"confromance\"",
         &[],
         "must be \"default\" or \"conformance\", not \"confromance\"; did you mean conformance?",
     );
+
     only("[auth]\nanonymous = \"yes\"", &[], "auth.anonymous must be true or false");
     only(
         "[auth]\nauthenticators = [\"user\"]",
         &[],
         "auth.authenticators[0] must be \"users\" or \"jwt\" or \"jwks\" or \"scram\" or \"http\" or \"x509",
     );
+
     only(
         "[[auth.bootstrap_users]]\nrole = \"root\"",
         &[],
         "role must be \"admin\" or \"operator\" or \"viewer\" or \"client\"",
     );
+
     only("", &[("ROLLCALL_CLUSTER__LEASE_MS", "5s")], "ROLLCALL_CLUSTER__LEASE_MS must be a whole number, not \"5s\"");
     only("", &[("ROLLCALL_AUTH__ANONYMOUS", "yes")], "ROLLCALL_AUTH__ANONYMOUS must be true or false, not \"yes\"");
     only("", &[("ROLLCALL_LISTENERS__MQTT", "1883")], "ROLLCALL_LISTENERS__MQTT must be an IP address with a port");
@@ -92,12 +101,15 @@ fn names_and_hosts_reject_invalid_characters() {
         only(&format!("[node]\nname = {name}"), &[], "node.name must be 1 to 64 characters from A-Z a-z 0-9 . _ -");
         only(&format!("[cluster]\nname = {name}"), &[], "cluster.name must be 1 to 64");
     }
+
     for host in ["", "a:1883", "a b", "a..b", "[::1]"] {
         only(&format!("[node]\nadvertise_host = {host:?}"), &[], "node.advertise_host must be a host name");
     }
+
     for host in ["rollcall-0.rollcall.default.svc.cluster.local", "10.0.0.1", "::1", "localhost", "a."] {
         load(&format!("[node]\nname = \"rollcall-0\"\nadvertise_host = {host:?}"), &[]).unwrap();
     }
+
     only("[node]\ndata_dir = \"\"", &[], "node.data_dir is empty");
 }
 
@@ -120,14 +132,17 @@ fn a_public_listener_requires_authentication() {
             &[],
             "auth.anonymous accepts clients without credentials",
         );
+
         only(
             &format!("{text}\n[node]\nprofile = \"conformance\"{USER}"),
             &[],
             "node.profile = \"conformance\" disables authentication",
         );
+
         load(&format!("{text}{USER}"), &[]).unwrap();
         load(&text, &[("ROLLCALL_ADMIN_PASSWORD", "x")]).unwrap();
     }
+
     load("[auth]\nanonymous = true\n[node]\nprofile = \"conformance\"", &[]).unwrap();
     only("[listeners]\nhttp = \"[::]:9999\"", &[], "listeners.http is [::]:9999, which is not loopback");
     only("", &[("ROLLCALL_ADMIN_PASSWORD", "")], "ROLLCALL_ADMIN_PASSWORD is empty");
@@ -139,22 +154,28 @@ fn authenticator_settings_must_be_complete_and_in_range() {
     let of = |named: &str, more: &str| format!("[auth]\nauthenticators = [{named}]\n{more}");
     only(&of("\"users\", \"jwt\", \"users\"", ""), &[], "auth.authenticators lists \"users\" twice");
     only(&of("\"jwks\"", "[auth.jwks]\nrefresh_s = 59"), &[], "auth.jwks.refresh_s must be from 60 to 1000, not 59");
+
     for key in ["connect_timeout_s", "read_timeout_s"] {
         let text = of("\"http\"", &format!("[auth.http]\n{key} = 0"));
         only(&text, &[], &format!("auth.http.{key} must be from 1 to 30, not 0"));
     }
+
     only(&of("\"http\"", "[auth.http]\nrequests_max = 0"), &[], "auth.http.requests_max must be from 1 to 1000");
     only(
         &of("\"x509\"", ""),
         &[],
         "no listener requests client certificates; set client_ca_file or client_ca_registered",
     );
+
     let tls = "[[listeners.tls]]\ncert_file = \"a\"\nkey_file = \"b\"\nclient_ca_registered = true";
     load(&of("\"x509\"", tls), &[]).unwrap();
+
     // What is not named may be as it is.
     load("[auth.http]\nrequests_max = 0", &[]).unwrap();
+
     let warnings = |url: &str| load(&of("\"http\"", &format!("[auth.http]\nurl = \"{url}\"")), &[]).unwrap().warnings;
     assert!(warnings("http://id.example/auth")[0].contains("auth.http.url sends passwords unencrypted"));
+
     for url in ["https://id.example/auth", "http://127.0.0.1:8/auth", "http://localhost/", "http://[::1]:8/"] {
         assert_eq!(warnings(url), Vec::<String>::new(), "{url}");
     }
@@ -167,6 +188,7 @@ fn an_unauthenticated_mesh_is_allowed_only_on_loopback() {
         &[],
         "listeners.mesh is 0.0.0.0:7400, which is not loopback: set cluster.secret",
     );
+
     let seeds = "[cluster]\nexpect_nodes = 3\nreplicas = 3\nseeds = [\"n1.example:7400\", \"127.0.0.1:7400\"]\n";
     let host = "[node]\nadvertise_host = \"n2.example\"";
     only(
@@ -175,11 +197,13 @@ fn an_unauthenticated_mesh_is_allowed_only_on_loopback() {
         "cluster.seeds lists n1.example:7400, which is not loopback: set cluster.secret",
     );
     load(&format!("{seeds}secret = \"x\"\n{host}"), &[]).unwrap();
+
     let tls = "tls = { ca_file = \"a\", cert_file = \"b\", key_file = \"c\" }\n";
     load(&format!("{seeds}{tls}{host}"), &[]).unwrap();
     only(&format!("{seeds}secret = \"\"\n{host}"), &[], "cluster.secret is empty");
     only("[cluster]\ntls = { ca_file = \"a\", cert_file = \"b\" }", &[], "set cluster.tls.key_file");
     load("[cluster]\nseeds = [\"localhost:1\", \"[::1]:2\", \"127.1.2.3:4\"]\nexpect_nodes = 3", &[]).unwrap();
+
     only(
         &format!("{seeds}secret = \"x\""),
         &[],
@@ -193,11 +217,13 @@ fn seeds_must_be_addresses_and_match_the_node_count() {
         let sentences = refused(&format!("[cluster]\nsecret = \"x\"\nseeds = [{seed:?}]"), &[]);
         assert!(sentences[0].contains("cluster.seeds must contain host:port addresses"), "{seed}: {sentences:?}");
     }
+
     only(
         "[cluster]\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:1\"]\nexpect_nodes = 2\nreplicas = 1",
         &[],
         "lists 127.0.0.1:1 twice",
     );
+
     only("[cluster]\nexpect_nodes = 3", &[], "cluster.expect_nodes is 3 but cluster.seeds is empty");
     only("[cluster]\nexpect_nodes = 0", &[], "cluster.expect_nodes must be at least 1");
 }
@@ -252,11 +278,13 @@ fn listeners_need_distinct_ports_and_their_certificates() {
     only(&format!("[listeners]\nhttp = \"0.0.0.0:7400\"{USER}"), &[], "listeners.http and listeners.mesh both use");
     load("[listeners]\nhttp = \"127.0.0.1:0\"\nmqtt = \"127.0.0.1:0\"", &[]).unwrap();
     load("[listeners]\nhttp = \"127.0.0.2:1883\"", &[]).unwrap();
+
     for key in ["mqtts", "wss", "https"] {
         let text = format!("[listeners]\n{key} = \"127.0.0.1:9999\"\n");
         only(&text, &[], &format!("listeners.{key} needs a certificate"));
         load(&format!("{text}[[listeners.tls]]\ncert_file = \"a\"\nkey_file = \"b\""), &[]).unwrap();
     }
+
     let two = "[[listeners.tls]]\ncert_file = \"a\"\nkey_file = \"b\"\n\
                [[listeners.tls]]\ncert_file = \"c\"\nkey_file = \"d\"\nclient_ca_file = \"e\"";
     load(&format!("[listeners]\nmqtts = \"127.0.0.1:9999\"\n{two}"), &[]).unwrap();
@@ -327,15 +355,19 @@ fn proxy_settings_are_complete_and_record_sizes_in_range() {
     only("[listeners]\ntls_record_bytes_max = 0", &[], "listeners.tls_record_bytes_max");
     only("[listeners]\nproxy_protocol_listeners = ['mqtt']", &[], "trusted_proxies is empty");
     only("[listeners]\nproxy_protocol = true\nproxy_certificate_name = true", &[], "trusted_proxies is empty");
+
     let trusted = "[listeners]\ntrusted_proxies = ['10.0.0.1']\n";
     only(&format!("{trusted}proxy_protocol_listeners = ['quic']"), &[], "use mqtt, mqtts, ws or wss");
+
     let names = format!("{trusted}proxy_certificate_name = true\n");
     only(&format!("{names}proxy_protocol_listeners = ['mqtts']"), &[], "needs a PROXY protocol header");
+
     let valid = format!("{names}proxy_protocol_listeners = ['mqtt']\n[auth]\nauthenticators = ['x509']\n");
     let warnings = |text: &str| load(text, &[]).unwrap().warnings.concat();
     assert!(!warnings(&valid).contains("prox"));
     assert!(warnings(&valid.replace("10.0.0.1", "0.0.0.0/0")).contains("includes every address"));
     assert!(warnings(&valid.replace("x509", "users")).contains("logs no client in"));
+
     only(&format!("{valid}[auth.x509]\ndevices = 'registered'"), &[], "provides only a common name");
 }
 
@@ -349,6 +381,7 @@ fn ignored_client_certificate_settings_produce_a_warning() {
             .concat()
             .contains("listeners.tls[1] are ignored")
     };
+
     assert!(warns("client_ca_file = 'c'"));
     assert!(!warns("") && !warns("client_ca_file = 'c'\nserver_names = ['devices.example']"));
 }

@@ -35,6 +35,7 @@ impl PeerHandler for PeerCallDispatcher {
             admission,
             ..
         } = self.components()?;
+
         match Kind::from_number(call.kind) {
             Some(Kind::PointToPoint) => handle_point_to_point(&member.broker.point_to_point, &call.payload).await,
             Some(Kind::KeepAlive) => handle_keep_alive_change(&member.broker.data_plane, &call.payload).await,

@@ -57,6 +57,7 @@ impl ReplicatedAccounts {
             enforced: watch::Sender::default(),
             warned_policies: Mutex::default(),
         };
+
         accounts.refresh();
         accounts
     }
@@ -66,9 +67,11 @@ impl ReplicatedAccounts {
     pub(super) fn refresh(&self) {
         // The lock is held to the end, so concurrent callers compile the same revision.
         let applied = self.replication.groups().cluster().replica().read();
+
         // The revision of a bootstrapped cluster is never 0.
         let revision = if applied.state.settings().is_some() { applied.state.permissions_revision() } else { 0 };
         let is_current = revision == self.revision.load(Ordering::SeqCst);
+
         // Before format 9, the deadlines move with the wall clock.
         let offset_ms = applied.state.real_time().offset_ms();
         if self.wall_clock_offset_ms.swap(offset_ms, Ordering::SeqCst) != offset_ms || !is_current {
@@ -76,13 +79,16 @@ impl ReplicatedAccounts {
             let rules = CompiledBlockRules::with_deadlines(rules, |rule| applied.state.deadline(rule.end()));
             self.block_rules.store(Arc::new(rules));
         }
+
         if is_current {
             return;
         }
+
         let compiled = CompiledPolicies::new(applied.state.stored_policies(), self.default_effect);
         for (name, error) in compiled.compile_errors() {
             tracing::error!(policy = %name, %error, "invalid stored policy; it denies the requests that it names");
         }
+
         for policy in applied.state.policies() {
             if let Some(pattern) = policy.pattern_with_mosquitto_variable()
                 && self.warned_policies.lock().insert(policy.tag())
@@ -90,6 +96,7 @@ impl ReplicatedAccounts {
                 tracing::warn!(policy = %policy.name, pattern, "{MOSQUITTO_VARIABLE_HINT}");
             }
         }
+
         self.compiled_policies.store(Arc::new(compiled));
         self.revision.store(revision, Ordering::SeqCst);
     }
@@ -205,6 +212,7 @@ pub async fn watch_access_changes(
     loop {
         // A login may have compiled the new revision already, so compare revisions.
         accounts.refresh();
+
         let revision = accounts.version();
         if *accounts.enforced.borrow() != Some(revision) {
             if let Some(certificates) = &certificates {
@@ -213,6 +221,7 @@ pub async fn watch_access_changes(
             broker.access.recheck_all().await;
             accounts.enforced.send_replace(Some(revision));
         }
+
         tokio::select! {
             biased;
             () = stop.cancelled() => return,

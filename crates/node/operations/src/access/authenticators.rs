@@ -71,6 +71,7 @@ impl Authenticators {
             };
             all.prebuilt.push(asked);
         }
+
         Ok(all)
     }
 
@@ -104,16 +105,19 @@ impl Authenticators {
                 }),
                 _ => read,
             };
+
             shown.push(ConfiguredAuthenticator {
                 name: named.name(),
                 kind: named.kind(),
                 authenticator: asked.clone(),
             });
+
             // SCRAM is not part of the chain: clients request it by name and run it in AUTH packets.
             if *named != config::Authenticator::Scram {
                 chain.push(asked.map_or_else(ChainEntry::users, ChainEntry::external));
             }
         }
+
         (chain, shown)
     }
 
@@ -132,12 +136,14 @@ impl Authenticators {
                     tls,
                     proxies: proxies.clone(),
                 };
+
                 let fetched = Arc::new(FetchedKeys::new(&fetch)?);
                 self.remote_key_sets.push(Arc::clone(&fetched));
                 KeySource::Fetched(fetched)
             }
             _ => return Err(SectionError("set exactly one of url and inline".to_owned())),
         };
+
         Ok(Jwt::new("jwks", keys, rules))
     }
 }
@@ -175,6 +181,7 @@ fn build_jwt(jwt: &JwtConfig) -> Result<Jwt, SectionError> {
                 .map_err(|e| SectionError(format!("{}: {e}", path.display())))?
         }
     };
+
     Ok(Jwt::new("jwt", KeySource::Fixed(Arc::new(keys)), rules))
 }
 
@@ -182,6 +189,7 @@ fn build_http(http: &HttpAuthConfig, proxies: &Proxies) -> Result<HttpAuthentica
     if http.url.reveal().is_empty() {
         return Err(SectionError("set url".to_owned()));
     }
+
     let settings = HttpSettings {
         method: match http.method {
             config::HttpMethod::Get => HttpMethod::Get,
@@ -205,6 +213,7 @@ fn build_http(http: &HttpAuthConfig, proxies: &Proxies) -> Result<HttpAuthentica
         tls: OutboundTls { authorities: http.ca_file.as_deref().map(read_file).transpose()? },
         proxies: proxies.clone(),
     };
+
     Ok(HttpAuthenticator::new(&settings)?)
 }
 
@@ -240,12 +249,14 @@ fn build_x509(x509: &X509Config, devices: &Arc<ReplicatedDevices>) -> X509 {
         UsernameFrom::DistinguishedName => IdentitySource::DistinguishedName,
         UsernameFrom::AlternativeName => IdentitySource::AlternativeName,
     };
+
     let just_in_time = match x509.devices {
         X509Devices::Any => return X509::new(identity, DevicePolicy::Any(Arc::clone(devices) as _)),
         X509Devices::Registered => None,
         X509Devices::JustInTime => Some(CertificateState::PendingActivation),
         X509Devices::JustInTimeActive => Some(CertificateState::Active),
     };
+
     X509::new(
         identity,
         DevicePolicy::Registered { registry: Arc::clone(devices) as Arc<dyn DeviceRegistry>, just_in_time },
@@ -316,15 +327,18 @@ mod tests {
             let problem = problem(|auth| auth.authenticators.push(named));
             assert!(problem.contains(says), "{problem}");
         }
+
         let with_secret = |auth: &mut AuthConfig| {
             auth.authenticators.push(Authenticator::Jwt);
             auth.jwt.secret = Some(Secret::new("a secret for tests that is long enough"));
         };
+
         let problem = problem(|auth| {
             with_secret(auth);
             auth.jwt.claims = vec!["aud".to_owned()];
         });
         assert!(problem.contains("not of the form name=value"), "{problem}");
+
         let mut auth = AuthConfig::default();
         with_secret(&mut auth);
         check(&auth, &Proxies::default()).unwrap();

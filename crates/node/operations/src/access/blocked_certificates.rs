@@ -32,6 +32,7 @@ impl BlockedCertificates {
         if certificate.fields.is_name_only() {
             return self.names.contains(state, &certificate.fingerprint);
         }
+
         let registered = state.access().certificates().get(&certificate_id(&certificate.fingerprint));
         registered.is_some_and(DeviceCertificate::is_blocked)
             || self.listeners.as_ref().is_some_and(|one| one.is_listed(state.revocation_lists(), certificate))
@@ -72,6 +73,7 @@ impl BlockedCertificates {
             certificate.authority.is_some_and(|own| certificate_id(&own) == authority)
                 || certificate.chain.iter().any(|link| index.issuers.get(authority) == Some(&link.issuer))
         };
+
         index.by_serial.get(&certificate.serial).into_iter().flatten().any(|one| {
             one.not_before_s == certificate.not_before_s
                 && one.common_name == certificate.fields.common_name.as_deref().unwrap_or_default()
@@ -86,10 +88,12 @@ impl BlockedCertificates {
             for one in state.access().certificates().values().filter(|one| one.is_blocked()) {
                 index.by_serial.entry(one.serial.clone()).or_default().push(one.clone());
             }
+
             for (id, authority) in state.access().authorities() {
                 index.issuers.extend(rollcall_tls::issuer_id(&authority.der).map(|issuer| (id.clone(), issuer)));
             }
         }
+
         index
     }
 }

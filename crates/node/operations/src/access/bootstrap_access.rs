@@ -23,6 +23,7 @@ pub(crate) async fn build_bootstrap_access(config: &Config) -> Result<BootstrapA
     for user in &config.auth.bootstrap_users {
         named.push((user.username.clone(), required_password(user)?.reveal().to_owned(), user.role));
     }
+
     if let Some(password) = &config.auth.admin_password {
         if !named.iter().any(|(name, ..)| name == "admin") {
             named.push(("admin".to_owned(), password.reveal().to_owned(), Role::Admin));
@@ -35,6 +36,7 @@ pub(crate) async fn build_bootstrap_access(config: &Config) -> Result<BootstrapA
         }
         named.push(("admin".to_owned(), password.reveal().to_owned(), Role::Admin));
     }
+
     let with_scram = settings::is_scram_enabled(config);
     let made = tokio::task::spawn_blocking(move || {
         named
@@ -47,6 +49,7 @@ pub(crate) async fn build_bootstrap_access(config: &Config) -> Result<BootstrapA
     })
     .await
     .map_err(|e| StartError::Internal(e.to_string()))??;
+
     let policies = config.auth.bootstrap_policies.iter().map(convert_policy).collect::<Result<Vec<_>, _>>()?;
     let (users, keys): (Vec<User>, Vec<_>) = made.into_iter().unzip();
     let named = users.iter().zip(keys).filter_map(|(user, keys)| Some((user.username.clone(), keys?)));
@@ -90,6 +93,7 @@ fn convert_policy(policy: &rollcall_config::BootstrapPolicy) -> Result<Policy, S
         qos: policy.qos.clone(),
         retain,
     };
+
     policy.validate().map_err(|e| StartError::Auth(format!("policy {:?}: {e}", policy.name)))?;
     Ok(policy)
 }

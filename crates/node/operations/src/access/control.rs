@@ -89,12 +89,14 @@ impl ReplicatedAccess {
     async fn delete_certificate(&self, asked: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {
         for _ in 0..CERTIFICATE_CONFLICTS_MAX {
             self.catch_up().await?;
+
             let replica = self.replication.groups().cluster().replica();
             let condition = replica.read().state.precondition_for(asked.only_if.clone(), &asked.change);
             let only_if = match condition {
                 Ok(only_if) => only_if,
                 Err(refusal) => return Ok(ClusterOutcome::Refused(refusal)),
             };
+
             let is_implicit = only_if != asked.only_if;
             let attempt = AccessChangeRequest { only_if, ..asked.clone() };
             match commit_managed_change(&self.replication, &self.node_name, attempt, COMMIT_TIMEOUT).await? {
@@ -102,6 +104,7 @@ impl ReplicatedAccess {
                 outcome => return Ok(outcome),
             }
         }
+
         Err(ChangeUnavailable)
     }
 
@@ -119,6 +122,7 @@ impl ReplicatedAccess {
                 };
                 deletions.push(commit_managed_change(&self.replication, &self.node_name, request, COMMIT_TIMEOUT));
             }
+
             join_all(deletions).await;
         }
     }
@@ -143,6 +147,7 @@ pub(crate) async fn commit_managed_change(
         let known = async { while !is_known() && watch.changed().await.is_ok() {} };
         let _known = timeout(LOCAL_APPLY_TIMEOUT, known).await;
     }
+
     Ok(outcome)
 }
 
@@ -153,10 +158,12 @@ async fn ensure_policy_end_marker(replication: &Arc<Replication>) -> Result<(), 
         let applied = replication.groups().cluster().replica().read();
         applied.state.stored_policies().len() > applied.state.policies().len()
     };
+
     if !has_end {
         let change = ClusterChange::PutPolicy(Box::new(Policy::end_of_list()));
         replication.cluster().propose_change(&change, COMMIT_TIMEOUT).await.map_err(|_| ChangeUnavailable)?;
     }
+
     Ok(())
 }
 
@@ -233,28 +240,34 @@ impl AccessControl for ReplicatedAccess {
         if let ManagedChange::DeleteCertificate { .. } = asked.change {
             return self.delete_certificate(asked).await;
         }
+
         if let ManagedChange::DeletePolicy { .. } = asked.change {
             ensure_policy_end_marker(replication).await?;
         }
+
         let changes_resources = asked.change.changes_resources();
         let requested_by = asked.requested_by.clone();
         let source = asked.source.clone();
         let recheck = recheck_for(&asked.change);
         let usernames = users_with_new_password(&asked.change);
         let outcome = commit_managed_change(replication, &self.node_name, asked, COMMIT_TIMEOUT).await?;
+
         for username in usernames {
             self.admission.verifiers().password_stored(&username);
         }
+
         if let Some(recheck) = recheck
             && outcome == ClusterOutcome::Done
         {
             let _enforced = timeout(ENFORCEMENT_TIMEOUT, self.enforce(recheck)).await;
         }
+
         // Also after `Unchanged`: another node may have made the same change, and this replica may not have it yet.
         if changes_resources && !matches!(outcome, ClusterOutcome::Refused(_)) {
             self.resources.catch_up().await?;
             let _deleted = timeout(COMMIT_TIMEOUT, self.delete_withdrawn_sessions(&requested_by, &source)).await;
         }
+
         Ok(outcome)
     }
 

@@ -47,6 +47,7 @@ impl ReplicatedDevices {
             registering: Mutex::default(),
             blocked: BlockedCertificates::new(certificates),
         };
+
         (Arc::new(devices), queue)
     }
 
@@ -103,6 +104,7 @@ impl DeviceRegistry for ReplicatedDevices {
             tracing::warn!(node = %self.node_name, "certificate not registered: a revoked or inactive certificate has the same CA and serial number");
             return Ok(false);
         }
+
         let _under_way = RegistrationGuard::try_acquire(&self.registering, *fingerprint)?;
         let id = certificate_id(fingerprint);
         let change = ClusterChange::RegisterCertificate { id: id.clone(), certificate: Box::new(device) };
@@ -111,6 +113,7 @@ impl DeviceRegistry for ReplicatedDevices {
             .propose_change(&change, REGISTER_TIMEOUT)
             .await
             .map_err(|_| AuthenticatorUnavailable)?;
+
         let made = match outcome {
             ClusterOutcome::Done => true,
             ClusterOutcome::Unchanged => false,
@@ -120,11 +123,13 @@ impl DeviceRegistry for ReplicatedDevices {
             }
             _ => return Err(AuthenticatorUnavailable),
         };
+
         let replica = replication.groups().cluster().replica();
         let mut watch = replica.watch();
         let is_known = || replica.read().state.access().certificates().contains_key(&id);
         let known = async { while !is_known() && watch.changed().await.is_ok() {} };
         let _known = timeout(LOCAL_APPLY_TIMEOUT, known).await;
+
         Ok(made)
     }
 

@@ -73,6 +73,7 @@ impl PasswordReplicator {
         let count = metrics::gauge!(VERIFIERS);
         let key_current = metrics::gauge!(KEY_CURRENT);
         let mut settled: Option<VerifierKeyId> = None;
+
         let mut loaded = None;
         let mut change = None;
         let mut writes = 0;
@@ -84,12 +85,14 @@ impl PasswordReplicator {
             };
             let id = stored.as_ref().map(|key| key.id);
             settled = settled.filter(|settled| Some(*settled) == id);
+
             if settled.is_none() && loaded.as_ref() != Some(&stored) {
                 change = self.load_key(stored.clone()).await;
                 key_current.set(0.0);
                 loaded = Some(stored);
                 continue;
             }
+
             if settled != id && change.is_none() {
                 // After a restart, this replica may still show an older state of the key.
                 if self.replication.state_reads().catch_up_with_cluster().await.is_err() {
@@ -98,8 +101,10 @@ impl PasswordReplicator {
                     settled = id;
                     key_current.set(1.0);
                 }
+
                 continue;
             }
+
             let can_write = !is_restoring && self.replication.groups().has_serving_format();
             match change.take_if(|_| can_write) {
                 Some(_) if writes >= KEY_WRITES_MAX => tracing::warn!(

@@ -26,6 +26,7 @@ pub(super) async fn fetch_verifiers(groups: &Groups, verifiers: &Verifiers) {
                 polls.push(poll(groups, verifiers, node, cursors.remove(&node).unwrap_or_default()));
             }
         }
+
         cursors = join_all(polls).await.into_iter().collect();
         sleep(POLL_INTERVAL).await;
     }
@@ -46,5 +47,6 @@ async fn poll(
         }
         sleep(PAGE_INTERVAL).await;
     }
+
     (node, cursor)
 }

@@ -71,6 +71,7 @@ impl VerifierFile {
             Some(VerifierFileUpdate::Replace(bytes)) => (options.write(true).create(true).truncate(true), bytes),
             None => return Ok(()),
         };
+
         let written = options.mode(0o600).open(&self.path).and_then(|mut file| file.write_all(&bytes));
         written.inspect_err(|_| verifiers.external().invalidate_file())
     }

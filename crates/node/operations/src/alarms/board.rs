@@ -59,19 +59,24 @@ impl AlarmBoard {
         for Alarm { kind, subject, message } in alarms {
             messages.entry((kind, subject)).or_default().push(message);
         }
+
         let mut before = std::mem::take(&mut self.active);
         for (key, messages) in messages {
             let mut entry = before.remove(&key).unwrap_or_else(|| self.new_entry(&key, now, unix_ms));
             entry.alarm.message = join(messages);
+
             if !self.has_served && (key.0.makes_node_unready() || key.0 == AlarmKind::NodeDown) {
                 entry.first_seen = now;
             }
+
             if !entry.is_raised && now >= entry.first_seen + RAISE_DELAY {
                 entry.is_raised = true;
                 self.record(AlarmEvent { is_raised: true, alarm: entry.alarm.clone(), at_ms: unix_ms }, now);
             }
+
             self.active.insert(key, entry);
         }
+
         for entry in before.into_values().filter(|entry| entry.is_raised) {
             self.record(AlarmEvent { is_raised: false, alarm: entry.alarm, at_ms: unix_ms }, now);
         }
@@ -87,6 +92,7 @@ impl AlarmBoard {
             message: String::new(),
             since: unix_ms,
         };
+
         Entry { alarm, first_seen: now, is_raised: false }
     }
 
@@ -97,9 +103,11 @@ impl AlarmBoard {
             true => tracing::info!(alarm = name, subject, cause = message, "alarm raised"),
             false => tracing::info!(alarm = name, subject, "alarm cleared"),
         }
+
         if self.waiting.len() >= WAITING_EVENTS_MAX {
             self.waiting.pop_front();
         }
+
         self.waiting.push_back((now, event));
     }
 
@@ -111,12 +119,15 @@ impl AlarmBoard {
             self.was_leader = false;
             self.waiting.retain(|(at, event)| !is_about_cluster(event) || now < *at + HANDOVER_WINDOW);
         }
+
         if !announcer.has_lease {
             return Vec::new();
         }
+
         let (due, kept): (VecDeque<_>, _) =
             self.waiting.drain(..).partition(|(_, event)| announcer.is_leader || !is_about_cluster(event));
         self.waiting = kept;
+
         let mut events: Vec<_> = due.into_iter().map(|(_, event)| event).collect();
         if announcer.is_leader && !std::mem::replace(&mut self.was_leader, true) {
             for Entry { alarm, .. } in self.active.values().filter(|one| one.is_raised && one.alarm.node.is_none()) {
@@ -128,6 +139,7 @@ impl AlarmBoard {
                 }
             }
         }
+
         events
     }
 
@@ -172,9 +184,11 @@ mod tests {
                 board.update(kinds.iter().map(|kind| Alarm::new(*kind, "why")).collect(), now, 0);
                 events.extend(board.take_events(*announcer, now));
             }
+
             let shown = |event: &AlarmEvent| format!("{}{}", if event.is_raised { '+' } else { '-' }, event.alarm.name);
             events.iter().map(shown).collect::<Vec<_>>().join(" ")
         };
+
         periods.iter().map(period).collect()
     }
 

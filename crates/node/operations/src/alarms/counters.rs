@@ -44,6 +44,7 @@ impl Series {
             streak.last_increase = now;
             streak.count = streak.count + value - self.last;
         }
+
         self.last = value;
         self.streak.as_ref().map(|streak| streak.count)
     }
@@ -80,30 +81,35 @@ fn alarm(metric: Metric, label: &str, Streak { began, last_increase, count }: &S
                  logins, `rollcall rejections` shows whether queries or password hashes are the limit"
             }
         };
+
         return Some(Alarm::about(
             AlarmKind::Overloaded,
             label,
             format!("{count} logins were rejected as busy: {advice}"),
         ));
     }
+
     if metric == Metric::QueueFullDrops {
         let message = format!(
             "full session queues have dropped {count} messages; see `$events/session_queue_full`, the log, or for persistent sessions `rollcall sessions list`"
         );
         return Some(Alarm::new(AlarmKind::QueueDropping, message));
     }
+
     if metric == Metric::RetainedLimitDrops {
         let message = format!(
             "{count} messages were not retained: they exceed limits.retained_messages, limits.retained_bytes or 2 MiB"
         );
         return Some(Alarm::new(AlarmKind::RetainedFilling, message));
     }
+
     let duration = *last_increase - *began;
     if metric == Metric::UnavailableLogins {
         let message =
             format!("{count} logins failed because an authenticator is unavailable; see `rollcall rejections`");
         return (duration >= LOGIN_OUTAGE_DURATION).then(|| Alarm::new(AlarmKind::LoginsFailing, message));
     }
+
     (duration >= LIMIT_DURATION && !HARMLESS_LIMITS.contains(&label)).then(|| {
         let message = format!("the limit on {label} was hit {count} times in {} s", duration.as_secs());
         Alarm::about(AlarmKind::LimitReached, label, message)
@@ -125,6 +131,7 @@ mod tests {
         let [alarm] = &CounterWatch::default().sample(&samples, Instant::now())[..] else {
             panic!("expected one alarm")
         };
+
         assert!(alarm.message.starts_with("7 logins were rejected as busy: CPU for password hashes"));
     }
 
@@ -156,6 +163,7 @@ mod tests {
             let alarms = watch.sample(&samples, start + Duration::from_secs(second));
             alarms.into_iter().map(|alarm| alarm.message).collect::<Vec<_>>()
         };
+
         assert!(sample(0, 0, 0).is_empty() && sample(5, 1, 0).is_empty() && sample(30, 2, 0).is_empty());
         assert!(sample(55, 3, 4)[0].starts_with("full session queues have dropped 4 messages"));
         assert_eq!(sample(65, 9, 4)[1], "the limit on connections was hit 9 times in 60 s");

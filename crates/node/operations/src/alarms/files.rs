@@ -67,6 +67,7 @@ impl FileChecks {
 
     fn disk_alarm(&self, was_raised: bool) -> Option<Alarm> {
         let disk = rustix::fs::statvfs(&self.data_dir).ok()?;
+
         // Like `df`, this leaves out the blocks that are reserved for root.
         let used = disk.f_blocks.saturating_sub(disk.f_bfree);
         let percent = used.saturating_mul(100).checked_div(used.saturating_add(disk.f_bavail))?;

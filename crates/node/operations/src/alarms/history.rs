@@ -32,17 +32,21 @@ impl AlarmRecorder {
         let is_own = |alarm: &ActiveAlarm| is_leader || alarm.node.is_some();
         for mut alarm in raised.into_iter().filter(is_own) {
             alarm.message = alarm.message.chars().take(MESSAGE_CHARS_MAX).collect();
+
             let id = (key(&alarm), alarm.since);
             let recorded_ms = before.remove(&id).map(|(_, ms)| ms).filter(|ms| now_ms < ms + RENEWAL_INTERVAL_MS);
             if recorded_ms.is_none() {
                 records.push(AlarmRecord { alarm: alarm.clone(), state: AlarmState::Active, until: None });
             }
+
             self.open.insert(id, (alarm, recorded_ms.unwrap_or(now_ms)));
         }
+
         for (alarm, _) in before.into_values() {
             let state = if is_own(&alarm) { AlarmState::Cleared } else { AlarmState::Interrupted };
             records.push(AlarmRecord { alarm, state, until });
         }
+
         records
     }
 }
@@ -72,6 +76,7 @@ pub(super) fn combine(records: Vec<(Writer, AlarmRecord)>, silent: &BTreeMap<Wri
             Some(last_seen_ms) if record.until.is_none() => interrupted(record, *last_seen_ms),
             _ => record,
         };
+
         match history.last_mut() {
             Some(last) if key(&last.alarm) == key(&record.alarm) && record.alarm.since <= end(last) => {
                 if end(&record) > end(last) {
@@ -82,6 +87,7 @@ pub(super) fn combine(records: Vec<(Writer, AlarmRecord)>, silent: &BTreeMap<Wri
             _ => history.push(record),
         }
     }
+
     history.sort_by_key(|record| std::cmp::Reverse(record.alarm.since));
     history
 }
@@ -102,11 +108,13 @@ mod tests {
             message: String::new(),
             since,
         };
+
         let mut recorder = AlarmRecorder::default();
         let mut records = Vec::new();
         for &(now_ms, since, is_leader) in checks {
             records.extend(recorder.update(since.map(alarm).into_iter().collect(), is_leader, now_ms));
         }
+
         records.into_iter().map(|record| (writer, record)).collect()
     }
 

@@ -23,6 +23,7 @@ impl LossWatch {
             Some((reason, (reason.describe(count), latest)))
         };
         let mut active: BTreeMap<_, _> = LossReason::ALL.into_iter().filter_map(recent).collect();
+
         if let Some((count, client_id)) = suspended {
             let text = format!(
                 "suspended subscriptions receive no messages ({count} now); correct the policy that \
@@ -30,10 +31,12 @@ impl LossWatch {
             );
             active.insert(LossReason::SubscriptionSuspended, (text, LossSubject::Client(client_id)));
         }
+
         let alarm = |(reason, (text, subject)): (LossReason, (String, LossSubject))| {
             let example = describe_subject(&subject).map(|name| format!("; for example {name}")).unwrap_or_default();
             Alarm::about(AlarmKind::MessagesLost, reason.name(), text + &example)
         };
+
         active.into_iter().map(alarm).collect()
     }
 }
@@ -56,6 +59,7 @@ mod tests {
         let start = Instant::now();
         ledger.record(Loss::of_client(LossReason::Expired, &car()), 9);
         ledger.record(Loss::of_client(LossReason::QueueFull, &car()), 2);
+
         let [alarm] = &watch.sample(&ledger, None, start)[..] else { panic!("expected one alarm") };
         assert_eq!(alarm.subject, "queue_full");
         assert!(alarm.message.starts_with("2 messages were lost") && alarm.message.ends_with(r#"client "car\n1""#));
@@ -68,6 +72,7 @@ mod tests {
         let mut watch = LossWatch::default();
         let start = Instant::now();
         ledger.record(Loss::of_client(LossReason::SubscriptionSuspended, &car()), 1);
+
         let alarms = [(0, true), (600, true), (605, false)].map(|(second, is_suspended)| {
             watch.sample(&ledger, is_suspended.then(|| (1, car())), start + Duration::from_secs(second)).len()
         });

@@ -124,14 +124,18 @@ impl AlarmMonitor {
                 has_lease: self.member.gate.serving().is_some(),
                 is_leader: self.member.replication.groups().cluster().handle().is_leader(),
             };
+
             let mut board = self.board.lock();
             board.update(alarms, Instant::now(), wall_clock().unix_ms());
+
             for event in board.take_events(announcer, Instant::now()) {
                 self.member.broker.session_events.publish_alarm_event(&event);
             }
+
             for record in recorder.update(board.raised(), announcer.is_leader, wall_clock().unix_ms()) {
                 self.store(&record);
             }
+
             for kind in AlarmKind::ALL {
                 metrics::gauge!(ALARMS, "name" => kind.name()).set(board.count(kind) as f64);
             }
@@ -156,6 +160,7 @@ impl AlarmMonitor {
             {
                 self.sampled.lock().files = alarms;
             }
+
             sleep(SLOW_CHECK_INTERVAL).await;
         }
     }
@@ -186,6 +191,7 @@ impl AlarmMonitor {
         alarms.extend(self.down_members());
         alarms.extend(self.exposed_metrics());
         alarms.extend(self.member.broker.overload.alarms());
+
         let sampled = self.sampled.lock();
         alarms.extend(
             [&sampled.counters, &sampled.files, &sampled.integration, &sampled.queues].into_iter().flatten().cloned(),
@@ -196,7 +202,9 @@ impl AlarmMonitor {
     fn exposed_metrics(&self) -> Option<Alarm> {
         const MESSAGE: &str = "a credential is limited to fleets, but /metrics shows all fleets without credentials; \
                                give the scraper a token with scope read, and set auth.protect_metrics";
+
         let state = &self.member.replication.groups().cluster().replica().read().state;
+
         // A CI job's token is never stored, so only the provider's rules show its limit.
         let providers =
             state.resources().of_kind(SsoProviderKind::PATH).into_iter().flat_map(|set| set.by_name().values());
@@ -214,6 +222,7 @@ impl AlarmMonitor {
             has_served && member.live_incarnation().is_none() && !member.leaving && !state.is_draining(**node)
         };
         let down = state.members().iter().filter(is_down).filter(|_| !state.is_restoring());
+
         down.map(|(_, member)| &member.name.0)
             .map(|name| {
                 Alarm::about(AlarmKind::NodeDown, name, format!("node {name} has no lease and serves no clients"))
@@ -278,6 +287,7 @@ impl Alarms for AlarmMonitor {
                 None => all.unanswered.push(name),
             }
         }
+
         all.alarms.sort_by_key(|alarm| alarm.since);
         all
     }

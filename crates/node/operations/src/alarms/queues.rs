@@ -23,6 +23,7 @@ fn alarms(group: InboxGroup, report: &FillReport) -> Vec<Alarm> {
         0 => String::new(),
         count => format!("; {count} smaller queues in {group} are over half full too, see `rollcall sessions list`"),
     };
+
     let of_sessions = report.filling.iter().map(|queue| {
         let message = format!(
             "{}; check the client, raise its limit with `user-limits`, or delete the session{unlisted}",
@@ -30,6 +31,7 @@ fn alarms(group: InboxGroup, report: &FillReport) -> Vec<Alarm> {
         );
         Alarm::about(AlarmKind::QueueFilling, printable(queue.client_id.as_str()), message)
     });
+
     let budgets = [("sessions and their messages", report.group), ("broadcasts", report.broadcasts)];
     let of_group = budgets.into_iter().find(|(_, fill)| fill.is_over_half()).map(|(what, Fill { used, limit })| {
         let largest = report.largest.as_ref().map(|queue| format!("; largest queue: {}", describe(queue)));
@@ -38,8 +40,10 @@ fn alarms(group: InboxGroup, report: &FillReport) -> Vec<Alarm> {
              delete sessions{}",
             largest.unwrap_or_default()
         );
+
         Alarm::about(AlarmKind::InboxGroupFilling, &group, message)
     });
+
     of_sessions.chain(of_group).collect()
 }
 
@@ -65,11 +69,13 @@ mod tests {
     #[test]
     fn both_alarms_name_the_session_without_control_characters() {
         assert_eq!(alarms(InboxGroup(0), &FillReport::default()), []);
+
         let bytes = Fill { used: 6, limit: 10 };
         let client_id = ClientId::new("backend").unwrap();
         let queue =
             QueueFill { client_id, username: "a\n".into(), is_connected: false, messages: Fill::default(), bytes };
         let filling = vec![queue.clone()];
+
         let largest = Some(queue);
         let report = FillReport { filling, filling_count: 3, largest, group: Fill::default(), broadcasts: bytes };
         let [session, group] = alarms(InboxGroup(0), &report).try_into().unwrap();

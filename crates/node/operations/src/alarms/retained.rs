@@ -21,6 +21,7 @@ pub(super) fn alarms(partitions: &[(PartitionId, [Fill; 2])]) -> Vec<Alarm> {
             Alarm::about(AlarmKind::RetainedFilling, key, message)
         })
     };
+
     LIMITS.into_iter().enumerate().filter_map(alarm).collect()
 }
 

@@ -81,6 +81,7 @@ impl Entries {
                 missing.0.entry(*writer).or_default().push(entry.clone());
             }
         }
+
         missing
     }
 
@@ -98,12 +99,14 @@ impl Entries {
             for entry in log.iter() {
                 *remaining.entry(entry.stream).or_default() += 1;
             }
+
             log.retain(|entry| {
                 let newer = remaining.entry(entry.stream).or_default();
                 *newer = newer.saturating_sub(1);
                 *newer < STREAM_ENTRIES_MAX && entry.is_current(now_ms)
             });
         }
+
         self.0.retain(|_, log| !log.is_empty());
     }
 
@@ -150,12 +153,14 @@ mod tests {
         let mut source = written(1, Stream::LOAD_HOUR, [10, 20, 5, 5]);
         let mut copy = Entries::default();
         source.merge(written(2, Stream::ALARMS, [1, 2]));
+
         for _ in 0..3 {
             assert_ne!(copy, source);
             let page = source.after(&copy.versions(), 2 * ENTRY_OVERHEAD_BYTES, 0);
             copy.merge(page.clone());
             copy.merge(page);
         }
+
         assert_eq!(copy, source);
         assert_eq!(source.after(&copy.versions(), usize::MAX, 0), Entries::default());
     }

@@ -53,11 +53,13 @@ impl MonitoringArchive {
             entries.merge(batch.entries);
             Ok(())
         });
+
         if let Err(error) = &read {
             tracing::warn!(%error, "cannot read all of the monitoring history; other nodes will supply the rest");
             // Appending to the old log would hide its lost entries from the pulls that restore them.
             writer = None;
         }
+
         MonitoringArchive {
             peers: Peers(replication),
             file,
@@ -113,14 +115,17 @@ impl MonitoringArchive {
             let batch: Batch = payload::decode(&reply).ok()?;
             let bytes = batch.entries.bytes();
             writer = Some(batch.writer);
+
             if bytes > 0 {
                 self.entries.write().merge(batch.entries);
                 self.changed.notify_one();
             }
+
             if bytes < PAGE_BYTES_MAX {
                 break;
             }
         }
+
         writer
     }
 
@@ -131,6 +136,7 @@ impl MonitoringArchive {
                     break;
                 }
             }
+
             sleep(Duration::from_millis(PULL_INTERVAL_MS - wall_clock().unix_ms() % PULL_INTERVAL_MS + PULL_DELAY_MS))
                 .await;
         }
@@ -150,6 +156,7 @@ impl MonitoringArchive {
         let mut saved = self.loaded.clone();
         loop {
             self.changed.notified().await;
+
             let archive = Arc::clone(&self);
             let before = saved.take();
             match spawn_blocking(move || archive.save(before)).await.unwrap_or_else(|e| Err(io::Error::other(e))) {
@@ -170,6 +177,7 @@ impl MonitoringArchive {
             // Only `expire` drops entries, because it resists a clock that jumps ahead.
             (all.after(&saved.unwrap_or_default(), usize::MAX, 0), all.versions(), all.bytes() as u64)
         };
+
         let frame = payload::encode(&Batch { writer: self.writer, entries }).map_err(io::Error::other)?;
         let file_bytes = if is_rewrite { self.file.replace(&frame)? } else { self.file.append(&frame)? };
         Ok((file_bytes <= 2 * current_bytes + REWRITE_SLACK_BYTES).then_some(versions))

@@ -12,6 +12,7 @@ pub fn export(replication: &Replication) {
         let state = &replica.read().state;
         state.last_backup_at().map(|at| state.real_time().to_cluster_time(at))
     };
+
     if let Some(at) = confirmed_at {
         describe_gauge!(AGE, Unit::Seconds, "time since a scheduled backup was last stored; absent before the first");
         gauge!(AGE).set((replica.now().since(at) / 1_000) as f64);

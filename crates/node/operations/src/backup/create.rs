@@ -42,6 +42,7 @@ impl Backups for ReplicatedBackups {
     async fn create_backup(&self) -> Result<Box<dyn ChunkStream>, BackupError> {
         let replication = &self.replication;
         let room = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| BackupError::Busy)?;
+
         // Read the cluster group's state before the HTTP response starts, so that a node without a quorum can still
         // return an error.
         let accounts =
@@ -52,6 +53,7 @@ impl Backups for ReplicatedBackups {
             if applied.state.is_restoring() {
                 return Err(BackupError::Restoring);
             }
+
             let facts = applied.state.settings().ok_or(BackupError::Unavailable)?;
             BackupHeader {
                 id: BackupId(rand::rng().random()),
@@ -63,6 +65,7 @@ impl Backups for ReplicatedBackups {
                 has_sessions: !remaining_inbox_groups.is_empty(),
             }
         };
+
         tracing::info!(backup = %head.id, "creating a backup");
         let (writer, begin) = BackupWriter::begin(&head);
         let mut taking = BackupStream {
@@ -74,6 +77,7 @@ impl Backups for ReplicatedBackups {
             writer: Some(writer),
             _permit: room,
         };
+
         taking.enqueue_group_state(GroupId::CLUSTER, accounts);
         Ok(Box::new(taking))
     }
@@ -96,6 +100,7 @@ impl Backups for ReplicatedBackups {
             }
             Err(error) => tracing::warn!(%error, "restore failed"),
         }
+
         restored
     }
 }
@@ -138,6 +143,7 @@ impl BackupStream {
             if self.sessions.take().is_none() {
                 retry_until_timeout(|| in_transit::wait_for_arrival(&**replication.inboxes())).await?;
             }
+
             self.sessions = Some(
                 retry_until_timeout(|| {
                     SessionBackupReader::begin(
@@ -152,6 +158,7 @@ impl BackupStream {
         } else {
             self.ready_chunks.extend(self.writer.take().map(|writer| Bytes::from(writer.end())));
         }
+
         Ok(())
     }
 }
@@ -179,6 +186,7 @@ impl ChunkStream for BackupStream {
                 return Some(Err(StreamTruncated));
             }
         }
+
         self.ready_chunks.pop_front().map(Ok)
     }
 }

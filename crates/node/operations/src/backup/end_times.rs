@@ -23,6 +23,7 @@ pub(super) fn age(steps: &mut [RestoreStep], taken_at: WallTime, now: WallTime) 
             });
         }
     }
+
     ended
 }
 
@@ -57,6 +58,7 @@ mod tests {
         let mut item =
             RestoredItem::Resource(ResourceKey::new(MUTE_KIND, "m"), StoredResource { content, tag: 7, revision: 1 });
         move_end(&mut item, |end| end.map(|end| WallTime::from_unix_ms(end.tag + end.at.unix_ms())));
+
         let mut steps =
             [RestoreStep::Accounts { backup: rollcall_types::BackupId([0; 16]), number: 0, items: vec![item] }];
         let ended = [(0, 1_006), (0, 1_007), (900, 0), (0, 106), (0, 107)]

@@ -26,8 +26,10 @@ pub(super) async fn wait_for_arrival(log: &dyn InboxLog) -> Result<(), StatusErr
                 }
             }
         }
+
         Ok::<_, InboxError>(())
     };
+
     tokio::time::timeout(ARRIVAL_TIMEOUT, all).await.ok().and_then(Result::ok).ok_or(StatusError::NoQuorum)
 }
 
@@ -45,14 +47,17 @@ async fn wait_until_consumed(
             vec![InboxReadRequest { reader: reader.clone(), from, max_messages, max_bytes: PAGE_LIMITS.1 }],
         )
     };
+
     let mut end = 0;
     let mut more = true;
     while more && let Some(page) = read(end, PAGE_LIMITS.0).await?.pop().flatten() {
         end = page.next;
         more = page.has_more;
     }
+
     while read(0, 1).await?.pop().flatten().is_some_and(|page| page.items.iter().any(|item| item.number < end)) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+
     Ok(())
 }

@@ -16,6 +16,7 @@ pub(super) fn resources(steps: &[RestoreStep]) -> impl Iterator<Item = (&Resourc
         RestoreStep::Accounts { items, .. } => items.as_slice(),
         _ => &[],
     });
+
     items.filter_map(|item| match item {
         RestoredItem::Resource(key, resource) => Some((key, resource)),
         _ => None,
@@ -29,10 +30,12 @@ pub(super) fn sinks_to_resync(steps: &[RestoreStep], kind: ResyncKind) -> Vec<Ar
         ResyncKind::Statuses => EventKind::Disconnected,
         ResyncKind::Alerts => EventKind::AlertRaised,
     };
+
     let rules = resources(steps).filter(|(key, _)| key.kind == RuleKind::PATH).filter_map(|(key, resource)| {
         let rule: RuleSettings = serde_json::from_str(&resource.content.body.0).ok()?;
         Some((key.name.as_str().to_owned(), RuleSettings { enabled: true, ..rule }))
     });
+
     sinks_of_event(RuleKind::compile(rules.collect()).iter(), event).into_iter().collect()
 }
 
@@ -45,6 +48,7 @@ pub(super) fn status_warnings(steps: &[RestoreStep], restored_at_ms: u64) -> Vec
              or correct it with `rollcall sinks resync {sink} CLIENT_ID...`"
         )
     };
+
     sinks_to_resync(steps, ResyncKind::Statuses)
         .into_iter()
         .filter(|sink| !is_status_table(steps, sink))
@@ -68,6 +72,7 @@ pub(super) fn disabling_steps(backup: BackupId, steps: &[RestoreStep]) -> Result
         let mut body: Map<String, Value> =
             serde_json::from_str(&resource.content.body.0).map_err(|_| RestoreError::Damaged)?;
         body.insert("enabled".to_owned(), false.into());
+
         let mut resource = resource.clone();
         resource.content.body = ResourceBody(Value::Object(body).to_string().into());
         added.push(RestoreStep::Accounts {
@@ -76,6 +81,7 @@ pub(super) fn disabling_steps(backup: BackupId, steps: &[RestoreStep]) -> Result
             items: vec![RestoredItem::Resource(key.clone(), resource)],
         });
     }
+
     Ok(added)
 }
 

@@ -79,6 +79,7 @@ impl RestoreJob {
     ) -> Result<RestoreSummary, RestoreError> {
         let mut parts = PartStream::new(file);
         let Some(BackupPart::Header(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
+
         // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
         let Some(BackupPart::Group { state, .. }) = parts.next().await? else { return Err(RestoreError::Damaged) };
         let (cluster_offset_ms, mut steps) = decode_blocking(move || {
@@ -87,8 +88,10 @@ impl RestoreJob {
         .await?;
         self.wait_for_format(steps.iter().map(RestoreStep::format_version).fold(formats::MIN_SERVING_FORMAT, u8::max))
             .await?;
+
         let mut begun = self.begin(&head).await?;
         tracing::info!(backup = %head.id, cluster = head.cluster_name, "restoring a backup");
+
         let began_at = self.replication.groups().cluster().replica().real_now();
         let mut restored = RestoreSummary {
             backup: head.id.to_string(),
@@ -97,18 +100,22 @@ impl RestoreJob {
             ..RestoreSummary::default()
         };
         restored.warnings.extend(warnings::about_alerts(&steps, head.taken_at.unix_ms()));
+
         let clocks = RestoreClocks { cluster_offset_ms, now: began_at };
         let settings = end_times::age(&mut steps, head.taken_at, began_at);
         let mut expired = warnings::Expired { settings, ..Default::default() };
         let resyncs = ResyncKind::ALL.map(|kind| (kind, integrations::sinks_to_resync(&steps, kind)));
+
         // An interrupted attempt may have begun to disable them. This one then finishes that.
         let disables = options.disable_integrations || begun.next_access_part as usize > steps.len();
         let disabling = if disables { integrations::disabling_steps(head.id, &steps)? } else { Vec::new() };
         self.restore_access_data(&mut begun, steps, &mut restored).await?;
+
         for step in disabling {
             self.commit_step(step).await?;
             begun.next_access_part += 1;
         }
+
         while let Some(part) = parts.next().await? {
             match part {
                 BackupPart::Header(_) | BackupPart::End => {}
@@ -123,10 +130,12 @@ impl RestoreJob {
                 }
             }
         }
+
         restored.warnings.extend(expired.warning(began_at.unix_ms().saturating_sub(head.taken_at.unix_ms())));
         for (kind, sinks) in resyncs.iter().filter(|(_, sinks)| !sinks.is_empty()) {
             self.request_resyncs(*kind, sinks, head.partitions).await?;
         }
+
         self.complete(&begun).await?;
         Ok(restored)
     }
@@ -144,11 +153,13 @@ impl RestoreJob {
             let earlier = state.restore().map(|restore| (restore.backup(), restore.completed_at().is_some()));
             Some((state.settings()?.partitions, earlier))
         });
+
         let (present, earlier) =
             tokio::time::timeout(PART_TIMEOUT, bootstrapped).await.map_err(|_| RestoreError::Unavailable)?;
         if present != head.partitions {
             return Err(RestoreError::PartitionCountMismatch);
         }
+
         match earlier {
             Some((other, _)) if other != backup => return Err(RestoreError::OtherBackup),
             Some((_, true)) => return Err(RestoreError::AlreadyRestored),
@@ -157,11 +168,13 @@ impl RestoreJob {
             None => self.ensure_empty(head.partitions).await?,
             Some((_, false)) => {}
         }
+
         let attempt = rand::rng().random();
         let by = self.actor.clone();
         let next_access_part =
             self.commit_step(RestoreStep::Begin { backup, partitions: head.partitions, by, attempt }).await?;
         let fences = self.wait_until_all_stopped().await?;
+
         let cluster_id = head.cluster_id.clone();
         let mut begun =
             ActiveRestore { backup, cluster_id, fences, next_access_part, next_partition_parts: Vec::new() };
@@ -177,6 +190,7 @@ impl RestoreJob {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(begun)
     }
 
@@ -203,6 +217,7 @@ impl RestoreJob {
             let page = self.replication.identities().page(partition, IdentityPageQuery::default()).await;
             empty &= page.map_err(|_| RestoreError::Unavailable)?.total == 0;
         }
+
         if empty { Ok(()) } else { Err(RestoreError::NotEmpty) }
     }
 
@@ -229,6 +244,7 @@ impl RestoreJob {
                 self.commit_step(step).await?;
             }
         }
+
         begun.next_access_part = count;
         Ok(())
     }
@@ -251,6 +267,7 @@ impl RestoreJob {
                 self.propose_partition_part(begun, partition, time, part).await?;
             }
         }
+
         self.restore_identities(rest.identities, totals).await?;
         self.restore_fleets(partition, rest.fleets).await
     }
@@ -264,6 +281,7 @@ impl RestoreJob {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -283,8 +301,10 @@ impl RestoreJob {
                 }
                 tokio::time::sleep(PART_RETRY_DELAY).await;
             }
+
             totals.device_identities += batch.len() as u64;
         }
+
         Ok(())
     }
 
@@ -301,17 +321,21 @@ impl RestoreJob {
         if !log.groups().contains(&group) {
             return Err(RestoreError::Damaged);
         }
+
         let now = self.replication.groups().cluster().replica().real_now();
         let ((part, [sessions, messages]), source) =
             decode_blocking(move || Ok((decode_sessions_part(&part, now)?, decode_source_state(&part)?))).await?;
         expired.sessions += sessions;
         expired.messages += messages;
+
         if let Some((name, state)) = source {
             let change = SpoolChange::SourceState(name, state);
             self.propose_to_inboxes(group, InboxMaintenance::Spool(Box::new(change))).await?;
         }
+
         totals.sessions += part.sessions.len() as u64;
         totals.queued_messages += part.messages.iter().map(|(_, to)| to.len() as u64).sum::<u64>();
+
         let sessions = part.sessions.clone();
         self.propose_to_inboxes(group, InboxMaintenance::Restore(Box::new(part))).await?;
         Ok(sessions)
@@ -327,6 +351,7 @@ impl RestoreJob {
             self.propose_to_inboxes(InboxGroup::for_partition(partition), InboxMaintenance::Spool(Box::new(change)))
                 .await?;
         }
+
         Ok(())
     }
 
@@ -340,6 +365,7 @@ impl RestoreJob {
                 Err(_) => tokio::time::sleep(PART_RETRY_DELAY).await,
             }
         }
+
         Err(RestoreError::Unavailable)
     }
 
@@ -366,6 +392,7 @@ impl RestoreJob {
 
     async fn complete(&self, begun: &ActiveRestore) -> Result<(), RestoreError> {
         let backup = begun.backup;
+
         // Record the old cluster's id, so that its nodes are rejected if they return.
         let succeed = LivenessChange::Succeed { cluster_id: begun.cluster_id.clone() };
         let succeed = ClusterChange::Liveness(Box::new(succeed));
@@ -374,6 +401,7 @@ impl RestoreJob {
             .propose_change(&succeed, PART_TIMEOUT)
             .await
             .map_err(|_| RestoreError::Unavailable)?;
+
         self.commit_step(RestoreStep::Complete { backup, accounts: begun.next_access_part }).await?;
         let me = self.replication.groups().me();
         let serves = |state: &ClusterState| {
@@ -381,9 +409,11 @@ impl RestoreJob {
             let alive = state.member(me).is_none_or(|member| member.live_incarnation().is_some());
             (completed && (alive || state.is_draining(me))).then_some(())
         };
+
         if tokio::time::timeout(RESUME_SERVING_TIMEOUT, self.wait_for(serves)).await.is_err() {
             tracing::info!("backup restored; this node is not serving yet");
         }
+
         Ok(())
     }
 
@@ -394,6 +424,7 @@ impl RestoreJob {
             RestoreStep::Accounts { number, .. } => *number + 1,
             _ => 0,
         };
+
         let completes = matches!(step, RestoreStep::Complete { .. });
         let change = ClusterChange::Restore(Box::new(step));
         let outcome = self.replication.cluster().propose_change(&change, PART_TIMEOUT).await;
@@ -422,6 +453,7 @@ impl RestoreJob {
             if let Some(found) = self.with_cluster_state(&found) {
                 return found;
             }
+
             if watch.changed().await.is_err() {
                 // The group has shut down, so the node is stopping too.
                 return std::future::pending().await;

@@ -31,6 +31,7 @@ impl PartStream {
             if let Some(part) = self.reader.next_part().map_err(to_restore_error)? {
                 return Ok(Some(part));
             }
+
             match self.file.next().await {
                 Some(Ok(piece)) => self.reader.push(&piece),
                 Some(Err(_)) => return Err(RestoreError::Truncated),
@@ -66,6 +67,7 @@ mod tests {
             (BackupFileError::OutOfOrder { found: place.clone(), wanted: place }, RestoreError::Damaged),
             (BackupFileError::TrailingData, RestoreError::Damaged),
         ];
+
         for (flaw, refusal) in flaws {
             assert_eq!(to_restore_error(flaw), refusal);
         }

@@ -28,6 +28,7 @@ pub async fn bootstrap_cluster(
         let BootstrapAccess { users, policies, .. } = accounts.clone();
         Ok::<_, StartError>(ClusterBootstrap { users, policies, ..founding.clone() })
     };
+
     rollcall_serving::bootstrap_cluster(replication, founding, with_accounts).await?;
     store_initial_scram_keys(config, accounts, replication).await;
     Ok(())
@@ -45,6 +46,7 @@ async fn store_initial_scram_keys(config: &Config, accounts: BootstrapAccess, re
             only_if: Condition::Always,
             change: ManagedChange::SetScramKeys { username, password_hash, keys },
         };
+
         if commit_managed_change(replication, &config.node.name, asked, SCRAM_KEYS_TIMEOUT).await.is_err() {
             tracing::warn!("cannot store the SCRAM-SHA-256 keys of a bootstrap user; set the user's password again");
         }

@@ -88,12 +88,14 @@ pub async fn bootstrap_or_join(
             BootstrapDecision::Wait(reason) => reason,
             BootstrapDecision::Conflict(sentence) => return Err(StartError::Bootstrap(sentence)),
         };
+
         if rounds.is_multiple_of(LOG_INTERVAL_ROUNDS) {
             tracing::info!(%reason, "waiting for the cluster");
             for refusal in refusals {
                 tracing::warn!(%refusal, "a seed rejected this node");
             }
         }
+
         rounds = rounds.wrapping_add(1);
         tokio::select! {
             biased;
@@ -115,6 +117,7 @@ async fn join(answers: &[SeedResponse], mesh: &Mesh, mine: &Hello) -> Result<(Jo
             Err(error) => reason = error.to_string(),
         }
     }
+
     Err(reason)
 }
 
@@ -135,6 +138,7 @@ async fn query_seeds(seeds: &[String], mesh: &Mesh) -> (Vec<SeedResponse>, Vec<S
         let hello = answer.ok().and_then(|bytes| payload::decode::<Hello>(&bytes).ok());
         SeedResponse { seed: seed.clone(), hello }
     });
+
     (answers.collect(), refusals)
 }
 
@@ -148,6 +152,7 @@ fn recompute_bootstrap_plan(mine: &Hello, answers: &[SeedResponse], cluster_id: 
             hello: answer.hello.clone().map(|hello| Hello { formed: None, ..hello }),
         })
         .collect();
+
     match formation::decide(mine, &before) {
         BootstrapDecision::Bootstrap(plan) if plan.cluster_id == cluster_id => Some(plan),
         _ => None,

@@ -41,13 +41,16 @@ impl JoinReadiness {
         if !self.is_waiting.load(Ordering::SeqCst) {
             return;
         }
+
         while self.incomplete_reason().is_some() {
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
+
         let directory = self.directory.clone();
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || directory.set_joining(false)).await {
             tracing::warn!(%error, "cannot record that the join is complete; the next start will check the replicas again");
         }
+
         self.is_waiting.store(false, Ordering::SeqCst);
         tracing::info!("the join is complete: no group depends on a former member or lacks a replica");
     }
@@ -61,12 +64,14 @@ impl JoinReadiness {
             if let Some(missing) = state.missing_redundancy(me, &voters) {
                 return Some(missing.to_string());
             }
+
             let partitions = state.placement().keys().copied().map(GroupId::partition);
             let inboxes = rollcall_types::InboxGroup::all(groups.topology().partitions).map(GroupId::inbox_group);
             let is_settled = |group: &GroupId| state.hosts(*group, me) && state.former_replicas(*group).is_none();
             partitions.chain(inboxes).filter(is_settled).collect()
         };
         settled.extend(voters.iter().any(|voters| voters.contains(&me)).then_some(GroupId::CLUSTER));
+
         // Check the local replicas too: the other voters can commit a replica's move to this node before this node has
         // received the latest log entries.
         let has_data =

@@ -63,6 +63,7 @@ fn describe_cluster(state: &ClusterState, newcomer: NodeId) -> Option<ClusterBoo
         directory: member.directory,
         addresses: member.addresses.clone(),
     });
+
     Some(ClusterBootstrap {
         cluster_id: facts.cluster_id.clone(),
         name: facts.name.clone(),

@@ -50,6 +50,7 @@ impl Membership for ReplicatedMembership {
             partitions: u16::try_from(held(*id)).unwrap_or(u16::MAX),
             is_voter: voters.contains(id),
         });
+
         members.collect()
     }
 
@@ -71,6 +72,7 @@ impl Membership for ReplicatedMembership {
                 let handle = handle.as_ref().filter(|handle| handle.is_leader())?;
                 if handle.leader() == Some(*node) { Some(0) } else { handle.lag_of(*node) }
             };
+
             PartitionView {
                 partition: *partition,
                 replicas: replicas.clone(),
@@ -79,6 +81,7 @@ impl Membership for ReplicatedMembership {
                 lags: replicas.iter().map(lag).collect(),
             }
         });
+
         views.collect()
     }
 
@@ -90,6 +93,7 @@ impl Membership for ReplicatedMembership {
         if staying > 0 && serving.clone().next().is_some() && serving.all(|member| member.name.0 == name) {
             return Err(LeaveError::LastServing);
         }
+
         self.change_member(name, by, source, |node| ManagedChange::Leave { node }).await?;
         let replicas = self.replication.groups().cluster().replica().read().state.settings().map(|all| all.replicas);
         if replicas.is_some_and(|replicas| staying < usize::from(replicas)) {
@@ -100,6 +104,7 @@ impl Membership for ReplicatedMembership {
                 "after this node leaves, too few nodes remain for all replicas"
             );
         }
+
         Ok(())
     }
 
@@ -121,12 +126,14 @@ impl ReplicatedMembership {
             let applied = replication.groups().cluster().replica().read();
             applied.state.member_named(name).map(|(node, _)| node).ok_or(LeaveError::UnknownNode)?
         };
+
         let asked = AccessChangeRequest {
             requested_by: by.to_owned(),
             source: source.to_owned(),
             only_if: Condition::Always,
             change: change(node),
         };
+
         match commit_managed_change(replication, &self.node_name, asked, COMMIT_TIMEOUT).await {
             Ok(ClusterOutcome::Done | ClusterOutcome::Unchanged) => Ok(()),
             Ok(ClusterOutcome::Refused(refusal)) => Err(LeaveError::Refused(refusal.to_string())),

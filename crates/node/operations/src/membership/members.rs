@@ -35,6 +35,7 @@ impl MembershipWatcher {
         let groups = self.replication.groups();
         let mut watch = groups.cluster().replica().watch();
         watch.mark_changed();
+
         let mut known: BTreeMap<NodeId, String> = BTreeMap::new();
         let mut standings = None;
         let mut announced = None;
@@ -45,6 +46,7 @@ impl MembershipWatcher {
                 () = stop.cancelled() => return,
                 changed = watch.changed() => if changed.is_err() { return },
             }
+
             let (mut peers, formed, members, now) = {
                 let applied = groups.cluster().replica().read();
                 let members = u32::try_from(applied.state.members().len()).unwrap_or(u32::MAX);
@@ -53,11 +55,14 @@ impl MembershipWatcher {
                     applied.state.member(groups.me()).and_then(|me| me.live_incarnation()),
                     member_liveness(&applied.state),
                 );
+
                 (peers.collect::<BTreeMap<NodeId, String>>(), applied.state.formed_cluster(), members, now)
             };
+
             if formed.is_none() {
                 continue;
             }
+
             if formed != announced {
                 let hello = Hello { formed: formed.clone(), ..self.hello.clone() };
                 match self.advertised_hello.set(&hello) {
@@ -67,6 +72,7 @@ impl MembershipWatcher {
                     }
                 }
             }
+
             if members != shared_by {
                 self.quota.set_equal_shares(
                     equal_rate_shares(&self.config, members),
@@ -74,17 +80,20 @@ impl MembershipWatcher {
                 );
                 shared_by = members;
             }
+
             // Keep the link to a removed member while the group still replicates to it, so that it learns of its
             // removal.
             let fed = groups.cluster().handle().members();
             for (node, address) in known.iter().filter(|(node, _)| fed.contains(node)) {
                 peers.entry(*node).or_insert_with(|| address.clone());
             }
+
             peers.remove(&groups.me());
             if peers != known {
                 self.mesh.set_peers(peers.clone());
                 known = peers;
             }
+
             if standings.as_ref() != Some(&now) {
                 let (me, mut others) = now.clone();
                 others.remove(&groups.me());

@@ -55,6 +55,7 @@ impl RejoinClient {
                 }
                 Some(rejection) => return Err(rejection),
             }
+
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
@@ -93,6 +94,7 @@ async fn query_ignoring_changed_logs<F: Future<Output = Option<RejoinRejection>>
         ends.extend(changed.map(|(group, _)| (group, u64::MAX)));
         ends
     };
+
     let mut ends = excuse_changed(at_start.clone());
     loop {
         let rejection = ask(ends.clone()).await;
@@ -133,6 +135,7 @@ pub fn handle_rejoin_request(replication: &Replication, request: &[u8]) -> Optio
     let (formats::LIVENESS, body) = payload::split_version(request, formats::LIVENESS).ok()? else {
         return None;
     };
+
     let respond = || {
         let rejoin: RejoinRequest = payload::decode_body(body).map_err(|e| e.to_string())?;
         let groups = replication.groups();
@@ -140,11 +143,14 @@ pub fn handle_rejoin_request(replication: &Replication, request: &[u8]) -> Optio
         let applied = groups.cluster().replica().read();
         let heard_ms = |owner| groups.liveness().last_seen_ms_max(owner);
         let rejection = rejoin.rejection(&applied.state, heard_ms, &acknowledged);
+
         if let Some(reason) = &rejection {
             tracing::info!(node = %rejoin.node, %reason, "rejected a node's rejoin request");
         }
+
         payload::encode_as(formats::LIVENESS, &rejection).map(Bytes::from).map_err(|e| e.to_string())
     };
+
     Some(respond())
 }
 

@@ -46,7 +46,9 @@ impl SecondClusterGuard {
         if founders == 1 {
             tokio::time::sleep_until(self.listen_deadline).await;
         }
+
         let dial = self.dials.borrow().clone()?;
+
         // Ignore connection attempts that carry the new cluster's own id. They come from members that finished the
         // bootstrap earlier.
         (self.is_enabled && dial.cluster_id != cluster_id && dial.at.elapsed() < DIAL_EXPIRY).then(|| {
@@ -78,6 +80,7 @@ impl SecondClusterGuard {
             {
                 return StartError::SecondCluster { cluster_id };
             }
+
             if dials.changed().await.is_err() {
                 return std::future::pending().await;
             }

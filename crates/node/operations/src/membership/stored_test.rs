@@ -32,6 +32,7 @@ fn format_1_new_member_state_encoding_is_stable() {
         admin: None,
         zone: Some("a".to_owned()),
     };
+
     let member =
         BootstrapMember { id: NodeId(1), name: NodeName("n1".to_owned()), directory: DirectoryId([1; 16]), addresses };
     let founding = ClusterBootstrap {
@@ -46,6 +47,7 @@ fn format_1_new_member_state_encoding_is_stable() {
         policies: Vec::new(),
         offline_record_keep_s: 604_800,
     };
+
     hold("beginning", &[("what a new member begins with", JoinResponse { node: NodeId(300), founding })]);
 }
 
@@ -59,6 +61,7 @@ fn format_1_membership_message_encoding_is_stable() {
         correlation_data: Some(vec![0, 255]),
         user: vec![("k".to_owned(), "v".to_owned()), ("k".to_owned(), String::new())],
     };
+
     let message = |qos, properties: &MessageProperties| Message {
         topic: "a/ü".to_owned(),
         payload: vec![1, 2, 3],
@@ -66,6 +69,7 @@ fn format_1_membership_message_encoding_is_stable() {
         retain: qos == QoS::AtLeastOnce,
         properties: properties.clone(),
     };
+
     let bare = MessageProperties::default();
     hold(
         "message",

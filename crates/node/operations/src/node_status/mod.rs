@@ -67,17 +67,20 @@ impl NodeMonitor {
         loop {
             let path = self.data_dir.clone();
             let disk = tokio::task::spawn_blocking(move || rustix::fs::statvfs(&path)).await.ok().and_then(Result::ok);
+
             // Like `df`, this leaves out the blocks that are reserved for root.
             let disk = disk.filter(|disk| disk.f_blocks > 0).map(|disk| {
                 let used = disk.f_blocks.saturating_sub(disk.f_bfree);
                 [used, used.saturating_add(disk.f_bavail)].map(|blocks| blocks.saturating_mul(disk.f_frsize))
             });
+
             let cores = (self.sources.cpu_cores)();
             let at = process::uptime();
             let cpu_s = process::cpu_seconds();
             let busy: f64 = (cpu_s - earlier_cpu_s) / (at.saturating_sub(earlier_at).as_secs_f64() * cores);
             earlier_at = at;
             earlier_cpu_s = cpu_s;
+
             let (memory_bytes, memory_limit_bytes) = self.sources.memory.usage().map(|m| (m.used, m.limit)).unzip();
             *self.usage.lock() = ResourceUsage {
                 cpu_percent: Some((busy.min(1.0) * 1000.0).round() / 10.0),
@@ -88,6 +91,7 @@ impl NodeMonitor {
                 disk_total_bytes: disk.map(|[_, total]| total),
                 connections_capacity: self.sources.files.capacity() as u64,
             };
+
             next_tick(MEASUREMENT_INTERVAL).await;
         }
     }
@@ -98,18 +102,21 @@ impl NodeMonitor {
             let wanted = samples.iter().filter(|sample| sample.metric == metric && sample.label == name);
             wanted.map(|sample| (sample.second_label.clone(), sample.value)).collect()
         };
+
         let mut listeners = self.listeners.clone();
         for listener in listeners.iter_mut().filter(|listener| listener.connections.is_some()) {
             listener.accepting = self.member.gate.serving().is_some();
             listener.connections =
                 Some(series(Metric::ListenerConnections, &listener.name).pop().unwrap_or_default().1);
         }
+
         let authenticators = self.sources.authenticators.iter().map(|configured| AuthenticatorStatus {
             name: configured.name.to_owned(),
             kind: configured.kind.to_owned(),
             health: configured.authenticator.as_ref().map(|one| one.health()).unwrap_or_default(),
             results: series(Metric::AuthenticatorResults, configured.name).into_iter().collect(),
         });
+
         NodeStatus {
             node: self.node_name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),

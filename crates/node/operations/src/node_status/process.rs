@@ -36,6 +36,7 @@ pub fn render_metrics(sockets: usize) -> String {
         ("process_max_fds", "gauge", "the limit of open file descriptors", gauge(open_files::limit())),
         ("process_start_time_seconds", "gauge", "the start as Unix time", Some(STARTED.1 as f64 / 1000.0)),
     ];
+
     let rendered = all.into_iter().filter_map(|(name, kind, help, value)| {
         value.map(|value| format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n\n"))
     });

@@ -8,14 +8,17 @@ use rollcall_contracts::{ListenerStatus, NodeSetting};
 pub fn effective_settings(loaded: &LoadedConfig) -> Vec<NodeSetting> {
     let mut shown = loaded.clone();
     shown.config.telemetry.otlp_endpoint = SecretUrl::new(&loaded.config.telemetry.otlp_endpoint).redacted();
+
     let configured = shown.entries();
     shown.config.limits = loaded.config.limits.effective();
+
     let settings = shown.entries().into_iter().zip(configured).map(|(entry, configured)| NodeSetting {
         origin: if entry == configured { entry.origin.to_string() } else { "limits.preset".to_owned() },
         description: description(&entry.path).to_owned(),
         key: entry.path,
         value: entry.value,
     });
+
     settings.collect()
 }
 
@@ -41,6 +44,7 @@ pub(super) fn listeners(config: &Config) -> Vec<ListenerStatus> {
         accepting: true,
         connections: matches!(name, "mqtt" | "mqtts" | "ws" | "wss" | "quic").then_some(0),
     });
+
     statuses.collect()
 }
 
@@ -63,11 +67,13 @@ mod tests {
             config.auth.jwt.secret = secret();
             config.auth.admin_password = secret();
             config.auth.bootstrap_users = vec![BootstrapUser { password: secret(), ..BootstrapUser::default() }];
+
             config.auth.http.headers = vec![SecretPair::new("Authorization=hunter2")];
             config.auth.http.url = SecretUrl::new("https://ada:hunter2@id.example");
             config.auth.jwks.url = SecretUrl::new("https://id.example?key=hunter2");
             config.telemetry.otlp_endpoint = "https://ada:hunter2@traces.example?key=hunter2".to_owned();
         });
+
         assert!(!format!("{all:?}").contains("hunter2"));
         assert!(all.iter().all(|setting| !setting.description.is_empty() && setting.origin == "default"));
     }

@@ -66,6 +66,7 @@ impl CapacityShare {
             demand: 0,
             last_request_at: now,
         });
+
         let state = Mutex::new(State { shares, window_start: now, grants_received: 0 });
         let shares = CapacityShare { usage, limits, state };
         shares.enforce(&shares.state.lock());
@@ -82,6 +83,7 @@ impl CapacityShare {
                 part.local_limit = even;
             }
         }
+
         self.enforce(&state);
     }
 
@@ -96,23 +98,28 @@ impl CapacityShare {
         if counted {
             state.window_start = Instant::now();
         }
+
         let mut said = PerCapacity::default();
         for (place, level) in CapacityLimit::ALL.into_iter().enumerate() {
             let (held, asked) = self.usage.usage_and_demand(level);
             let part = &mut state.shares[place];
+
             if counted {
                 let came = u32::try_from(asked - part.requests_at_window_start).unwrap_or(u32::MAX);
                 if came > 0 {
                     part.last_request_at = Instant::now();
                 }
+
                 let one_more = u32::from(part.demand > 0 && part.last_request_at.elapsed() < DEMAND_HOLD_TIME);
                 part.demand = came.saturating_mul(DEMAND_MULTIPLIER).max(one_more);
                 part.requests_at_window_start = asked;
             }
+
             let held = u32::try_from(held).unwrap_or(u32::MAX);
             let local_limit = if self.limits[place] > 0 { part.local_limit } else { 0 };
             said[place] = CapacityUsage { local_limit, held, requested: part.demand };
         }
+
         said
     }
 
@@ -121,6 +128,7 @@ impl CapacityShare {
     pub(crate) fn apply_grant(&self, granted: PerCapacity<Option<u32>>) -> bool {
         let mut state = self.state.lock();
         state.grants_received = state.grants_received.saturating_add(1);
+
         let mut changed = false;
         for (part, granted) in state.shares.iter_mut().zip(granted) {
             let at_most = granted.unwrap_or(part.equal_share);
@@ -128,6 +136,7 @@ impl CapacityShare {
             part.local_limit = at_most;
             part.uses_equal_share = granted.is_none();
         }
+
         self.enforce(&state);
         changed || self.awaits_capacity(&state)
     }

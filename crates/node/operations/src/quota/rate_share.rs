@@ -66,6 +66,7 @@ impl NodeQuota {
         capacities: CapacityShare,
     ) -> Self {
         use metrics::{Unit, describe_gauge};
+
         let what = "this node's share of each cluster-wide rate limit, per second; 0 without a limit";
         describe_gauge!(GRANT, Unit::Count, what);
         describe_gauge!(DEMAND, Unit::Count, "units per second requested on this node, whether admitted or not");
@@ -74,6 +75,7 @@ impl NodeQuota {
             Unit::Count,
             "deliveries in excess of this node's quota; it admits no new messages until this returns to 0"
         );
+
         let mut even = even.into_iter();
         let rates = limits.map(|limit| RateState {
             current_share: if limit > 0 { Share::NoGrant } else { Share::Unlimited },
@@ -82,9 +84,11 @@ impl NodeQuota {
             requests_at_window_start: 0,
             demand: 0,
         });
+
         for (rate, part) in InstanceRate::ALL.into_iter().zip(&rates) {
             enforce_share(&admission, rate, part.current_share);
         }
+
         let rate_shares = PerRate::default();
         let capacity_shares = PerCapacity::default();
         let state = State { rates, rate_shares, capacity_shares, window_start: Instant::now() };
@@ -151,12 +155,14 @@ impl QuotaShare for NodeQuota {
                 metrics::gauge!(DEMAND, "rate" => rate.name()).set(f64::from(part.demand));
             }
         }
+
         metrics::gauge!(DEBT).set(self.admission.message_debt());
         let mut said = PerRate::default();
         for ((said, part), limit) in said.iter_mut().zip(&state.rates).zip(self.limits) {
             *said =
                 (limit > 0).then(|| RateUsage { in_use: units_per_second(part.current_share), demand: part.demand });
         }
+
         said
     }
 
@@ -173,15 +179,19 @@ impl QuotaShare for NodeQuota {
             if limit == 0 {
                 continue;
             }
+
             part.uses_equal_share = granted.is_none();
+
             let share = match granted.map(NonZeroU32::new) {
                 Some(Some(per_second)) => Share::PerSecond(per_second),
                 Some(None) => Share::NoGrant,
                 None => part.equal_share,
             };
+
             // If its share of a rate limit is zero, the node sends its next heartbeat early to request a share.
             soon |= self.set_share(rate, part, share) || share == Share::NoGrant;
         }
+
         state.rate_shares = grant.rate_shares;
         state.capacity_shares = grant.capacity_shares;
         soon

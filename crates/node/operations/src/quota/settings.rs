@@ -51,6 +51,7 @@ mod tests {
     fn a_share_shrinks_with_more_members_than_expected_and_never_turns_into_no_limit() {
         let mut config = Config::default();
         config.cluster.expect_nodes = 3;
+
         let per_second = |units| NonZeroU32::new(units).map(Share::PerSecond);
         assert_eq!(Some(equal_share(12, &config, 0)), per_second(4), "before the cluster is known");
         assert_eq!(Some(equal_share(12, &config, 2)), per_second(4));

@@ -42,11 +42,14 @@ impl Coordinator {
                     self.progress.reason = Some(obstacle.to_string());
                 }
             }
+
             if !self.publish_progress(local) {
                 break;
             }
+
             sleep_until(next_step).await;
         }
+
         let RebalanceProgress { state, reason, disconnected, reconnected, .. } = self.progress;
         tracing::info!(?state, reason, disconnected, reconnected, "rebalance ended");
     }
@@ -59,23 +62,29 @@ impl Coordinator {
             self.progress.state = RebalanceState::Cancelled;
             self.progress.reason = None;
         }
+
         if let Some(published) = published {
             published.clone_from(&self.progress);
         }
+
         is_running(&self.progress)
     }
 
     async fn step(&mut self, local: &Participant) -> Result<(), Obstacle> {
         // In this order, a client that reconnects between the two calls is counted twice, which only delays a move.
         self.reconnects.refresh().await;
+
         let report = local.collect(false).await;
         let pending = self.reconnects.pending();
         let reconnected = self.reconnects.reconnected();
         self.progress.reconnected = reconnected;
+
         if !self.publish_progress(local) {
             return Ok(());
         }
+
         self.check(&report)?;
+
         let outcomes = Outcomes { pending, reconnected, timed_out: self.progress.disconnected - pending - reconnected };
         let limit = self.reconnects.available().min(self.progress.options.rate.into());
         match self.planner.next(&counts(&report), outcomes, limit) {
@@ -105,6 +114,7 @@ impl Coordinator {
             let cutoff = self.initial.serving.get(&node).map_or(0, |report| report.cutoff);
             local.shed(node, ShedRequest { count, cutoff, include_clean_sessions, receivers: receivers.to_vec() })
         });
+
         let replies = join_all(calls).await;
         let mut result = Ok(());
         for ((node, count), reply) in donors.into_iter().zip(replies) {
@@ -112,14 +122,17 @@ impl Coordinator {
                 result = Err(Obstacle::NoResponse);
                 continue;
             };
+
             if shed.clients.len() < count {
                 self.planner.mark_exhausted(node, shed.skipped > 0);
             }
+
             self.progress.disconnected += shed.clients.len();
             for (client_id, epoch) in shed.clients {
                 self.reconnects.track(client_id, epoch);
             }
         }
+
         result
     }
 }

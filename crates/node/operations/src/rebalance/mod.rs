@@ -60,9 +60,11 @@ impl Rebalancer for ConnectionRebalancer {
         if earlier.clone().any(is_running) {
             return Err(RebalanceError::AlreadyRunning);
         }
+
         if !report.status.unanswered.is_empty() {
             return Err(RebalanceError::Unavailable);
         }
+
         let progress = RebalanceProgress {
             started_at: earlier
                 .map(|progress| progress.started_at.saturating_add(1))
@@ -75,6 +77,7 @@ impl Rebalancer for ConnectionRebalancer {
             reconnected: 0,
         };
         *published = Some(progress.clone());
+
         let status = RebalanceStatus { rebalance: published.clone(), ..report.status.clone() };
         *self.next.lock() = Some(Coordinator::new(&self.local, progress, report));
         self.started.notify_one();

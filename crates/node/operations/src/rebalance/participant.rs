@@ -69,6 +69,7 @@ impl Participant {
                 )
             }
         };
+
         reply.map(Bytes::from).map_err(|error| error.to_string())
     }
 
@@ -77,6 +78,7 @@ impl Participant {
         if let Some(running) = progress.as_mut().filter(|progress| cancel && is_running(progress)) {
             running.state = RebalanceState::Cancelled;
         }
+
         Report {
             serving: self.member.gate.serving().filter(|_| self.member.accepts_clients()),
             connections: self.member.broker.shedder.connections(),
@@ -98,6 +100,7 @@ impl Participant {
                 all.status.unanswered.extend(member.live_incarnation().map(|_| member.name.0.clone()));
                 continue;
             };
+
             rebalances.extend(report.rebalance.take());
             if report.serving.is_some() {
                 all.status.nodes.push(NodeConnections {
@@ -108,6 +111,7 @@ impl Participant {
                 all.serving.insert(node, report);
             }
         }
+
         all.status.rebalance =
             rebalances.into_iter().max_by_key(|progress| (is_running(progress), progress.started_at));
         all
@@ -126,6 +130,7 @@ impl Participant {
         } else {
             groups.mesh().call(node, Kind::Rebalance as u32, 0, 0, payload, PEER_TIMEOUT).await.ok()?
         };
+
         serde_json::from_slice(&reply).ok()
     }
 }

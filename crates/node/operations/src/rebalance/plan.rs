@@ -87,11 +87,13 @@ impl Planner {
         let end = |result| if outcomes.pending > 0 { Step::Wait } else { Step::End(result) };
         let total = counts.values().sum::<usize>() + outcomes.pending;
         let settled = outcomes.reconnected + outcomes.timed_out;
+
         // A client that reconnects with a new id times out, but is still part of the total.
         let missing = outcomes.timed_out.min(self.initial.values().sum::<usize>().saturating_sub(total));
         if missing * 2 > settled {
             return Step::End(Err(Obstacle::ClientsMissing));
         }
+
         let mean = total.div_ceil(counts.len().max(1));
         let tolerance = (mean * TOLERANCE_PERCENT / 100).max(1);
         let mut excess: Counts =
@@ -99,13 +101,16 @@ impl Planner {
         if excess.is_empty() || counts.values().all(|count| count.abs_diff(mean) <= tolerance) {
             return end(Ok(()));
         }
+
         if self.is_stalled(counts, settled) {
             return end(Err(Obstacle::NoProgress));
         }
+
         excess.retain(|node, _| !self.exhausted.contains(node));
         if excess.is_empty() {
             return end(Err(if self.has_skipped_clients { Obstacle::CleanSessions } else { Obstacle::AllTried }));
         }
+
         let mut receivers: Vec<_> = counts.iter().filter(|(_, count)| **count < mean).collect();
         receivers.sort_by_key(|(_, count)| **count);
         Step::Shed {
@@ -123,6 +128,7 @@ impl Planner {
             self.lowest_deficit = deficit;
             self.settled_at_last_progress = settled;
         }
+
         settled - self.settled_at_last_progress >= FUTILE_RECONNECTS_PER_NODE * counts.len()
     }
 }
@@ -135,6 +141,7 @@ fn take_from_fullest(mut excess: Counts, limit: usize) -> Counts {
             *taken.entry(*node).or_default() += 1;
         }
     }
+
     taken
 }
 
@@ -168,13 +175,16 @@ mod tests {
                 }
             };
             assert!((1..=100).contains(&donors.values().sum::<usize>()));
+
             for (node, wanted) in donors {
                 if wanted > untried[&node] {
                     planner.mark_exhausted(node, false);
                 }
+
                 for _ in 0..wanted.min(untried[&node]) {
                     *untried.get_mut(&node).unwrap() -= 1;
                     *now.get_mut(&node).unwrap() -= 1;
+
                     if let Some(next) = route(node, receivers[0]) {
                         *now.get_mut(&next).unwrap() += 1;
                         outcomes.reconnected += 1;

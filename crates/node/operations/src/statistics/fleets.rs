@@ -26,6 +26,7 @@ pub(super) async fn sample(replication: &Replication, archive: &MonitoringArchiv
             if !point.is_empty() {
                 finest.write(archive, at_ms, &point);
             }
+
             for resolution in coarser {
                 let end_ms = resolution.floor(at_ms);
                 if end_ms != resolution.floor(earlier_ms) {
@@ -39,6 +40,7 @@ pub(super) async fn sample(replication: &Replication, archive: &MonitoringArchiv
                 }
             }
         }
+
         earlier_ms = at_ms;
     }
 }
@@ -60,6 +62,7 @@ async fn read_counts(replication: &Replication) -> Point {
         .fleets
         .into_iter()
         .filter_map(|(name, summary)| Some((series_name(&resources, &name), summary.counts?)));
+
     counted.map(|(name, counts)| (name, vec![counts.online, counts.offline, counts.never_connected])).collect()
 }
 
@@ -75,6 +78,7 @@ fn downsample(samples: Points, resolution: Resolution) -> Points {
             }
         }
     }
+
     points
 }
 
@@ -98,6 +102,7 @@ pub(super) fn history(
         &mut points,
         FLEETS[0].read(archive, Some(name.as_str()), now_ms.saturating_sub(RECENT_MS), now_ms),
     );
+
     let samples = points.iter().filter_map(|(at_ms, point)| Some(decode(*at_ms, point.get(&name)?))).collect();
     FleetHistory { interval_ms: resolution.interval_ms, samples }
 }

@@ -19,6 +19,7 @@ pub(super) fn values(load: &Load) -> Vec<u64> {
         load.refused_per_second,
         load.queries_per_second,
     ];
+
     let gauges = [load.online, load.sessions, load.subscriptions, load.queued_messages];
     gauges.into_iter().chain(rates.map(|rate| (rate * RATE_SCALE).round() as u64)).collect()
 }
@@ -53,6 +54,7 @@ pub(super) fn without_incomplete(mut points: Points) -> Points {
     for (at_ms, point) in points.range(newest_ms.saturating_sub(SAMPLE_LAG_MS_MAX)..) {
         latest_ms.extend(point.keys().map(|node| (node.clone(), *at_ms)));
     }
+
     let complete_ms = latest_ms.into_values().min().unwrap_or_default();
     points.retain(|at_ms, _| *at_ms <= complete_ms);
     points

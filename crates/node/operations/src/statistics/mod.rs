@@ -55,6 +55,7 @@ impl LoadSampler {
             let at_ms = LOAD[0].nearest(wall_clock().unix_ms());
             let now = Instant::now();
             let reading = self.read();
+
             // The finest resolution comes last, and so sets the current rates.
             for (resolution, previous) in LOAD.into_iter().zip(&mut previous).rev() {
                 let (earlier_ms, earlier_at, earlier) = *previous;
@@ -89,6 +90,7 @@ impl LoadSampler {
             report.latest_ms = own.keys().next_back().copied();
             report.points = history::sums_after(&own, since_ms);
         }
+
         serde_json::to_vec(&report).map(Bytes::from).map_err(|error| error.to_string())
     }
 
@@ -103,6 +105,7 @@ impl LoadSampler {
                 (name, reply.and_then(|reply| serde_json::from_slice::<Report>(&reply).ok()))
             });
         }
+
         join_all(calls).await
     }
 }
@@ -116,6 +119,7 @@ impl Statistics for LoadSampler {
         let since_ms = query.since_ms.max(now_ms.saturating_sub(query.range_s.saturating_mul(1000)));
         let mut points = resolution.read(&self.archive, query.node.as_deref(), since_ms, now_ms);
         let mut recent = LOAD[0].read(&self.archive, query.node.as_deref(), now_ms.saturating_sub(RECENT_MS), now_ms);
+
         let mut nodes = vec![(self.node_name.clone(), self.current())];
         let mut unanswered = Vec::new();
         for (name, report) in reports {
@@ -123,13 +127,16 @@ impl Statistics for LoadSampler {
                 unanswered.push(name);
                 continue;
             };
+
             report.add_to(&mut points, &name, resolution);
             report.add_to(&mut recent, &name, LOAD[0]);
             nodes.push((name, report.current));
         }
+
         series::end_with_newest(&mut points, history::without_incomplete(recent));
         nodes.sort_by(|(one, _), (other, _)| one.cmp(other));
         unanswered.sort();
+
         let current: Point = nodes.iter().map(|(name, load)| (name.clone(), history::values(load))).collect();
         let totals = history::sum(&current);
         let history = history::sums_after(&points, since_ms);

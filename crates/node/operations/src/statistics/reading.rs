@@ -46,6 +46,7 @@ impl Reading {
             };
             *total = total.saturating_add(sample.value);
         }
+
         reading
     }
 
@@ -89,11 +90,13 @@ mod tests {
             gauge!("rollcall_inbox_sessions", "group" => "inboxes-1").set(3.0);
             gauge!("rollcall_inbox_messages", "group" => "inboxes-0").set(5000.0);
             gauge!("rollcall_subscriptions").set(9.0);
+
             gauge!("rollcall_subscriptions_other").set(100.0);
             counter!("rollcall_messages_received_total", "qos" => "0").increment(10);
             counter!("rollcall_messages_received_total", "qos" => "1").increment(20);
             counter!("rollcall_messages_sent_total", "qos" => "1").increment(60);
             counter!("rollcall_messages_dropped_total", "reason" => "queue_full").increment(1);
+
             counter!("rollcall_messages_dropped_total", "reason" => "filtered").increment(50);
             counter!("rollcall_connects_total", "result" => "accepted").increment(6);
             counter!("rollcall_connects_total", "result" => "not_authorized").increment(3);
@@ -108,6 +111,7 @@ mod tests {
             counter!("rollcall_messages_received_total", "qos" => "0").increment(3);
             gauge!("rollcall_sessions_online").set(99.0);
         }));
+
         let expected = Load {
             online: 7,
             sessions: 5,

@@ -65,6 +65,7 @@ impl Resolution {
                 points.entry(entry.at_ms).or_default().extend(point);
             }
         }
+
         points
     }
 }

@@ -49,15 +49,18 @@ impl StatusChecker {
             ReportedStatus::Offline => None,
             ReportedStatus::Unknown(_) => return Ok(false),
         };
+
         let truth = self.expected.get(id).cloned().flatten();
         if said == truth {
             self.changed.insert(id.to_owned());
             return Ok(true);
         }
+
         let before = self.before.get(id).cloned().flatten();
         if said == before && before != truth && !self.changed.contains(id) {
             return Ok(false);
         }
+
         Err(format!(
             "{asked} reports that {id} is {}, but it is {}",
             describe_location(&said),

@@ -56,6 +56,7 @@ async fn run_device(mut client: MqttClient, telemetry_topic: String, leave: ones
             std::future::pending::<()>().await;
         }
     });
+
     let mut readings = tokio::time::interval(TELEMETRY_INTERVAL);
     let mut odometer_m = 0_u64;
     loop {

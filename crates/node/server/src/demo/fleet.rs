@@ -80,12 +80,14 @@ async fn request(port: u16, method_and_path: &str, body: &str, expected: u16) ->
         basic(ADMIN_USERNAME, ADMIN_PASSWORD),
         body.len()
     );
+
     loop {
         let problem = match exchange(port, &text, deadline).await {
             Ok((status, json)) if status == expected || status == 200 => return Ok(json),
             Ok((status, json)) => format!("{status} {json}"),
             Err(error) => error.to_string(),
         };
+
         sleep(POLL_INTERVAL).await;
         if Instant::now() >= deadline {
             return Err(Failure::new(format!("{method_and_path} failed: {problem}")));

@@ -44,6 +44,7 @@ pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
         .enable_all()
         .build()
         .map_err(|error| Failure::io("cannot start the runtime", &error))?;
+
     runtime.block_on(async {
         let mut stops =
             StopRequests::listen(false).map_err(|error| Failure::io("cannot listen for signals", &error))?;
@@ -51,6 +52,7 @@ pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
             .prefix("rollcall-demo-")
             .tempdir()
             .map_err(|error| Failure::io("cannot create a temporary directory", &error))?;
+
         let outcome = tokio::select! {
             outcome = run_scenario(&folder, arguments.once) => outcome,
             request = stops.next() => {
@@ -61,9 +63,11 @@ pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
                 }
             }
         };
+
         if outcome.is_err() {
             show_logs(folder.path());
         }
+
         outcome
     })
 }
@@ -73,15 +77,18 @@ async fn run_scenario(folder: &TempDir, once: bool) -> Result<(), Failure> {
         "Three nodes on loopback, data under {}, user {USERNAME}, password {PASSWORD}",
         folder.path().display()
     ))?;
+
     let nodes = start_cluster(folder.path()).await?;
     let mut story = Scenario::new(nodes);
     story.run().await?;
+
     if once {
         output::line("All checks passed.")?;
     } else {
         output::line("The cluster stays up until Ctrl-C.")?;
         story.keep_running().await?;
     }
+
     story.shut_down(DRAIN_TIMEOUT).await;
     Ok(())
 }
@@ -95,9 +102,11 @@ async fn start_cluster(folder: &Path) -> Result<Vec<NodeProcess>, Failure> {
         for (index, of_node) in ports.iter().enumerate() {
             nodes.push(NodeProcess::new(&folder.join(format!("attempt{attempt}")), index, *of_node, &ports)?);
         }
+
         for node in &mut nodes {
             node.start()?;
         }
+
         let shown: Vec<String> = nodes
             .iter()
             .map(|node| {
@@ -105,6 +114,7 @@ async fn start_cluster(folder: &Path) -> Result<Vec<NodeProcess>, Failure> {
                 format!("  {}: mqtt {mqtt}, http {http}, admin {admin}, process {}", node.name(), node.pid_text())
             })
             .collect();
+
         output::line(shown.join("\n"))?;
         match queries::wait_until_all_respond(&mut nodes, BOOTSTRAP_TIMEOUT).await {
             Ok(()) => return Ok(nodes),
@@ -123,6 +133,7 @@ async fn start_cluster(folder: &Path) -> Result<Vec<NodeProcess>, Failure> {
 /// Prints the last lines of each node's log to help diagnose a failure.
 fn show_logs(folder: &Path) {
     const LINES: usize = 15;
+
     let Ok(attempts) = std::fs::read_dir(folder) else { return };
     for attempt in attempts.flatten() {
         for index in 0..NODE_COUNT {
@@ -131,6 +142,7 @@ fn show_logs(folder: &Path) {
             let log = String::from_utf8_lossy(&log);
             let lines: Vec<&str> = log.lines().collect();
             output::print_stderr(format_args!("the last lines of {}:", path.display()));
+
             for line in &lines[lines.len().saturating_sub(LINES)..] {
                 output::print_stderr(format_args!("  {line}"));
             }

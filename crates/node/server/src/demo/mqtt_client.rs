@@ -31,11 +31,13 @@ impl MqttClient {
         let mut tries = tokio::time::interval(RETRY_INTERVAL);
         loop {
             tries.tick().await;
+
             let attempt = async {
                 let mut connection = MqttConnection::open(target, None, &connect, deadline).await?;
                 connection.subscribe(&subscribe(VERSION, 1, &[(filter, 0)]), 0, deadline).await?;
                 Ok::<_, ConnectError>(connection.into_stream())
             };
+
             match attempt.await {
                 Ok(stream) => return Ok(MqttClient { stream, unread: Vec::new() }),
                 Err(error) if Instant::now() >= deadline => {

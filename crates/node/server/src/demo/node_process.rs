@@ -69,16 +69,19 @@ impl NodeProcess {
         let log = File::options().create(true).append(true).open(&self.log).map_err(|error| failed(&error))?;
         let errors = log.try_clone().map_err(|error| failed(&error))?;
         let mut command = Command::new(program);
+
         // The demo holds the write end of the child's standard input and never writes to it. The pipe closes however
         // the demo exits, which stops the node.
         command.args(["server", "--stop-with-stdin", "--config"]).arg(&self.config);
         command.stdin(Stdio::piped()).stdout(log).stderr(errors);
+
         // The user's `ROLLCALL_*` variables must not configure the demo's nodes.
         for (variable, _) in std::env::vars_os() {
             if variable.to_str().is_some_and(|name| name.starts_with("ROLLCALL_") && name != PORTABLE_VARIABLE) {
                 command.env_remove(variable);
             }
         }
+
         self.child = Some(command.spawn().map_err(|error| failed(&error))?);
         self.exit_status = None;
         Ok(())
@@ -136,6 +139,7 @@ impl NodeProcess {
             // The error only reports the exit, which is expected here.
             let _ = self.check_running();
         }
+
         let _ = self.kill();
     }
 }

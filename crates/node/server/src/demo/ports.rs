@@ -30,6 +30,7 @@ pub(super) fn choose(nodes: usize) -> Result<Vec<NodePorts>, Failure> {
         held.push(listener);
         Ok(port)
     };
+
     (0..nodes)
         .map(|node| {
             Ok(NodePorts {
@@ -56,6 +57,7 @@ mod tests {
         assert_eq!(all.len(), 12);
         assert!(!all.contains(&8080));
         assert!(all.iter().all(|port| *port != 0));
+
         drop(taken);
     }
 }

@@ -23,11 +23,13 @@ pub(super) async fn query_status(port: u16, id: &str) -> ReportedStatus {
         encode_segment(id),
         basic(USERNAME, PASSWORD)
     );
+
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let mut connection = match HttpConnection::open(address, deadline).await {
         Ok(connection) => connection,
         Err(error) => return ReportedStatus::Unknown(error.to_string()),
     };
+
     match connection.exchange(request.as_bytes(), deadline).await {
         Ok(response) => match (response.status, response.body) {
             (200, b"{\"online\":true}") => {
@@ -55,6 +57,7 @@ pub(super) async fn wait_until_all_respond(nodes: &mut [NodeProcess], longest: D
                 silent = Some(format!("node {} is not serving status queries: {why}", node.name()));
             }
         }
+
         match silent {
             None => return Ok(()),
             Some(why) if Instant::now() >= deadline => {
@@ -81,6 +84,7 @@ mod tests {
             stream.write_all(answer.as_bytes()).await.unwrap();
         })
         .await;
+
         query_status(server.address.port(), "a/b").await
     }
 
@@ -94,6 +98,7 @@ mod tests {
             seen("HTTP/1.1 200 OK\r\nContent-Length: 16\r\n\r\n{\"online\":false}").await,
             ReportedStatus::Offline
         );
+
         for answer in [
             "HTTP/1.1 503 x\r\nContent-Length: 0\r\n\r\n",
             "HTTP/1.1 200 OK\r\nContent-Length: 16\r\n\r\n{\"online\": true}",

@@ -71,12 +71,15 @@ impl Scenario {
         let lost: Vec<&str> =
             IDS.into_iter().filter(|id| self.expected.get(*id) == Some(&Some(victim.clone()))).collect();
         output::line(format_args!("\nkill -9 {pid}: {victim} is down, which disconnects {}.", lost.join(", ")))?;
+
         let killed = Instant::now();
         self.nodes[VICTIM].kill()?;
         self.devices.forget(&lost);
+
         for id in &lost {
             self.expected.insert((*id).to_owned(), None);
         }
+
         self.verify_statuses(&before, FENCE_TIMEOUT).await?;
         output::line(format_args!(
             "The surviving nodes report the correct status {:.1} s after the kill (the lease is {:.0} s).",
@@ -108,11 +111,13 @@ impl Scenario {
                 IDS[0]
             ))?;
         }
+
         let url = format!("http://127.0.0.1:{}", self.nodes[0].ports().http);
         let curl = format!("curl --user {USERNAME}:{PASSWORD}");
         output::line("\nCount the fleet, list its alerts, call a device:")?;
         output::line(format_args!("  {curl} {url}{}\n  {curl} {url}/alerts", fleet::COUNTS_PATH))?;
         output::line(format_args!("  {curl} --data unlock '{url}{}'", fleet::call_path(IDS[0])))?;
+
         let admin = self.nodes[0].ports().admin;
         output::line(format_args!(
             "\nConsole: http://127.0.0.1:{admin}/ (user {ADMIN_USERNAME}, password {ADMIN_PASSWORD})"
@@ -157,9 +162,11 @@ impl Scenario {
         let mut verdict = StatusChecker::new(before.clone(), self.expected.clone());
         let mut rounds = interval(POLL_INTERVAL);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             rounds.tick().await;
             self.nodes.iter_mut().try_for_each(NodeProcess::check_running)?;
+
             let begun = Instant::now();
             let mut table: Vec<Vec<Option<ReportedStatus>>> = vec![Vec::new(); IDS.len()];
             let mut all_right = true;
@@ -170,21 +177,26 @@ impl Scenario {
                         table[place].push(None);
                         continue;
                     }
+
                     let seen = queries::query_status(node.ports().http, id).await;
                     match verdict.check_response(node.name(), id, &seen) {
                         Ok(right) => all_right &= right,
                         Err(sentence) => wrong = wrong.or(Some(sentence)),
                     }
+
                     table[place].push(Some(seen));
                 }
             }
+
             if let Some(sentence) = wrong {
                 self.print(&table)?;
                 return Err(Failure::new(sentence));
             }
+
             if all_right {
                 return self.print(&table);
             }
+
             // Compare the deadline with the time at which these queries started, so that slow responses alone do not
             // fail the check.
             if begun >= deadline {
@@ -202,6 +214,7 @@ impl Scenario {
             self.nodes.iter().map(|node| format!("{} :{}", node.name(), node.ports().http)).collect();
         let mut header = vec!["client id"];
         header.extend(titles.iter().map(String::as_str));
+
         let rows: Vec<Vec<String>> = IDS
             .iter()
             .zip(table)
@@ -212,9 +225,11 @@ impl Scenario {
                     Some(ReportedStatus::Offline) => "offline".to_owned(),
                     Some(ReportedStatus::Unknown(why)) => format!("? {why}"),
                 });
+
                 std::iter::once((*id).to_owned()).chain(cells).collect()
             })
             .collect();
+
         output::print(output::table(&header, &rows, &mut Vec::new(), true))
     }
 }

@@ -31,5 +31,6 @@ pub(crate) fn grouped(root: Command) -> Command {
             template.push_str(&format!("  {literal}{name:width$}{literal:#}  {about}\n"));
         }
     }
+
     root.help_template(format!("{template}\n{header}Options:{header:#}\n{{options}}{{after-help}}"))
 }

@@ -53,6 +53,7 @@ pub(crate) fn normalize(root: &Command, mut words: Vec<OsString>) -> Vec<OsStrin
     if let Some(index) = words.get(1).and_then(|noun| subcommand_after_options(root.find_subcommand(noun)?, &words)) {
         words[2..=index].rotate_right(1);
     }
+
     let word = |index: usize| words.get(index).map(|word| word.to_string_lossy().into_owned());
     let noun = word(1).unwrap_or_default();
     let next = word(2);
@@ -62,9 +63,11 @@ pub(crate) fn normalize(root: &Command, mut words: Vec<OsString>) -> Vec<OsStrin
     } else if LIST_ONLY.contains(&noun.as_str()) && next.as_deref() == Some("list") {
         words.remove(2);
     }
+
     if let Some(command) = root.find_subcommand(&noun) {
         replace_subcommand(command, &mut words);
     }
+
     replace_numeric_flags(&noun, &mut words);
     words
 }
@@ -89,6 +92,7 @@ fn are_options(command: &Command, words: &[OsString]) -> bool {
             return false;
         }
     }
+
     true
 }
 
@@ -102,6 +106,7 @@ fn replace_subcommand(noun: &Command, words: &mut Vec<OsString>) {
         (None, Some((_, subcommand))) => (1, subcommand),
         (None, None) => return,
     };
+
     words[2] = subcommand.into();
     words.drain(3..2 + length);
 }
@@ -123,6 +128,7 @@ fn replace_numeric_flags(command: &str, words: &mut [OsString]) {
         let found = NUMERIC_FLAGS.into_iter().find(|(commands, old, ..)| *old == flag && commands.contains(&command));
         let Some((_, _, current, unit)) = found else { continue };
         let with_unit = |value: &str| format!("{value}{}", if value.parse::<u64>().is_ok() { unit } else { "" });
+
         if let Some(value) = attached {
             *word = format!("{current}={}", with_unit(value)).into();
         } else {

@@ -30,6 +30,7 @@ fn shell_words(text: &str) -> Vec<String> {
             _ => word.get_or_insert_default().push(character),
         }
     }
+
     words.extend(word);
     words
 }
@@ -45,6 +46,7 @@ fn calls(root: &Command, code: &str) -> Vec<Vec<String>> {
         let names_command = before.ends_with([' ', '/']) && root.find_subcommand(words.get(1)?).is_some();
         (starts_command || names_command).then_some(words)
     });
+
     found.collect()
 }
 
@@ -80,6 +82,7 @@ fn check_page(root: &mut Command, page: &str) -> Vec<Result<(), String>> {
             snippets.push((part.to_owned(), false));
         }
     }
+
     let mut results = Vec::new();
     for (code, is_inline) in snippets {
         for words in calls(root, &code) {
@@ -89,6 +92,7 @@ fn check_page(root: &mut Command, page: &str) -> Vec<Result<(), String>> {
             });
         }
     }
+
     results
 }
 
@@ -108,6 +112,7 @@ fn assert_pages_parse(paths: &[&str]) -> usize {
         }
     }
     assert!(errors.is_empty(), "{}", errors.join("\n"));
+
     count
 }
 
@@ -196,6 +201,7 @@ fn every_visible_command_is_in_one_group_of_the_help() {
 fn the_help_shows_only_the_common_subcommands_and_no_unit_in_a_flag() {
     let root = Cli::command();
     assert!(LIST_ONLY.into_iter().all(|noun| !root.find_subcommand(noun).unwrap().has_subcommands()));
+
     let mut pending = vec![&root];
     while let Some(command) = pending.pop() {
         assert!(!["add", "put", "get", "delete", "revoke"].contains(&command.get_name()), "{command}");

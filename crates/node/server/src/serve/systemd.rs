@@ -16,6 +16,7 @@ pub(crate) async fn report_readiness(not_ready: impl Fn() -> Vec<String>) {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return;
     }
+
     let deadline = Instant::now() + STARTUP_TIMEOUT;
     let mut started = false;
     let mut reported = String::new();
@@ -26,10 +27,12 @@ pub(crate) async fn report_readiness(not_ready: impl Fn() -> Vec<String>) {
             notify(&[NotifyState::Status(&status)]);
             reported = status;
         }
+
         if !started && (reasons.is_empty() || Instant::now() >= deadline) {
             notify(&[NotifyState::Ready]);
             started = true;
         }
+
         sleep(if started { STATUS_POLL_INTERVAL } else { STARTUP_POLL_INTERVAL }).await;
     }
 }

@@ -83,26 +83,31 @@ where
             .build()
             .map_err(|error| TraceError::Endpoint { endpoint: settings.endpoint.clone(), why: error.to_string() })?
     };
+
     let batches = BatchConfigBuilder::default()
         .with_max_queue_size(QUEUED_SPANS_MAX)
         .with_max_export_batch_size(SPANS_PER_EXPORT_MAX)
         .with_scheduled_delay(EXPORT_INTERVAL)
         .build();
+
     let attributes = [
         KeyValue::new("service.instance.id", settings.node.clone()),
         KeyValue::new("service.version", settings.version),
     ];
+
     let provider = SdkTracerProvider::builder()
         .with_span_processor(BatchSpanProcessor::builder(exporter).with_batch_config(batches).build())
         // Spans are created only for requests that have already been sampled.
         .with_sampler(Sampler::AlwaysOn)
         .with_resource(Resource::builder_empty().with_service_name("rollcall").with_attributes(attributes).build())
         .build();
+
     let layer = tracing_opentelemetry::layer()
         .with_tracer(provider.tracer("rollcall"))
         .with_location(false)
         .with_threads(false)
         .with_filter(filter_fn(is_trace));
+
     trace::install_tracer(Box::new(Tracer(RequestSampler::new(settings.one_in))));
     Ok((layer, ExporterGuard { provider, _runtime: runtime }))
 }

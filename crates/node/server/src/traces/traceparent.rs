@@ -11,12 +11,14 @@ pub(crate) fn parse(header: &str) -> Option<SpanContext> {
     let span = parts.next()?;
     let flags = parts.next()?;
     let lengths = [version.len(), trace.len(), span.len(), flags.len()];
+
     // Later versions may append fields, but version 00 must have exactly four.
     let is_known = version != "ff" && (version != "00" || parts.next().is_none());
     let is_lower_hex = |part: &str| part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     if lengths != [2, 32, 16, 2] || !is_known || ![version, trace, span, flags].into_iter().all(is_lower_hex) {
         return None;
     }
+
     let flags = TraceFlags::new(u8::from_str_radix(flags, 16).ok()?) & TraceFlags::SAMPLED;
     let trace = TraceId::from_hex(trace).ok()?;
     let span = SpanId::from_hex(span).ok()?;

@@ -8,6 +8,7 @@ fn bench_status_measures_any_url_and_reports_json() {
     if !rollcall_test_platforms::linux_provides("--server-pid") {
         return;
     }
+
     let url = gateway();
     let measured = run(&[
         "bench",
@@ -33,6 +34,7 @@ fn bench_status_measures_any_url_and_reports_json() {
         &std::process::id().to_string(),
     ]);
     assert_eq!(measured.status.code(), Some(0), "{measured:?}");
+
     let report: serde_json::Value = serde_json::from_slice(&measured.stdout).unwrap();
     assert_eq!(report["bodies"]["true"], report["answers"]);
     assert!(report["latency"]["p99_us"].as_f64().unwrap() > 0.0);

@@ -54,13 +54,16 @@ fn config_check_validates_referenced_files() {
     let file = of("a.toml");
     let empty = of("empty.pem");
     fs::write(&empty, "").unwrap();
+
     let listeners = format!(
         "[listeners]\nmqtts = \"127.0.0.1:0\"\n[[listeners.tls]]\ncert_file = {empty:?}\nkey_file = {empty:?}\n"
     );
     let nodes = format!("[cluster.tls]\nca_file = {empty:?}\ncert_file = {empty:?}\nkey_file = {empty:?}\n");
     fs::write(&file, format!("{listeners}{nodes}")).unwrap();
+
     let checked = run(&["config", "check", &file]);
     assert_eq!(checked.status.code(), Some(1));
+
     for cause in ["listeners.tls: ", "[cluster.tls]"] {
         let said = complaint(&checked);
         assert!(
@@ -68,6 +71,7 @@ fn config_check_validates_referenced_files() {
             "{cause}: {said}"
         );
     }
+
     fs::write(&file, format!("{listeners}{nodes}").replace(&empty, "/nowhere.pem")).unwrap();
     let said = complaint(&run(&["config", "check", &file]));
     assert!(said.contains("/nowhere.pem: No such file"), "{said}");
@@ -84,6 +88,7 @@ fn a_configuration_is_read_in_any_supported_text_encoding() {
         let shown = run(&["config", "show", "--config", file.to_str().unwrap()]);
         assert!(out(&shown).contains("größe"), "{shown:?}");
     }
+
     fs::write(&file, b"[node]\nname = \"gr\xF6\xDFe\"\n").unwrap();
     let said = complaint(&run(&["config", "check", file.to_str().unwrap()]));
     assert!(said.contains("line 2 is not UTF-8"), "{said}");
@@ -94,6 +99,7 @@ fn the_effective_configuration_is_shown_with_its_origins_and_without_secrets() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.toml");
     fs::write(&file, "[cluster]\nsecret = \"hush-hush\"\n").unwrap();
+
     let shown = rollcall(&["config", "show", "--config", file.to_str().unwrap()])
         .env("ROLLCALL_NODE__NAME", "n7")
         .output()
@@ -101,6 +107,7 @@ fn the_effective_configuration_is_shown_with_its_origins_and_without_secrets() {
     let text = out(&shown);
     assert_eq!(shown.status.code(), Some(0));
     assert!(!text.contains("hush-hush"), "{text}");
+
     let row = |key: &str| {
         let line = text.lines().find(|line| line.starts_with(key)).unwrap();
         line.split_whitespace().skip(1).map(str::to_owned).collect::<Vec<_>>()
@@ -137,8 +144,10 @@ fn a_server_whose_port_is_taken_exits_before_it_becomes_a_member() {
             true => format!("{key} = \"{address}\"\n"),
             false => format!("{key} = \"127.0.0.1:0\"\n"),
         };
+
         let lines: String = listeners.into_iter().map(line).collect();
         fs::write(&file, format!("[node]\ndata_dir = {data:?}\n[listeners]\n{lines}")).unwrap();
+
         let server = run(&["server", "--config", file.to_str().unwrap()]);
         assert_eq!(server.status.code(), Some(1), "{listener}: {server:?}");
         assert!(complaint(&server).contains(&format!("{address}: Address already in use")), "{listener}: {server:?}");
@@ -151,6 +160,7 @@ fn check_and_show_take_the_file_in_either_form() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("node.toml");
     std::fs::write(&file, "[node]\nname = \"either-form\"\n").unwrap();
+
     let file = file.to_str().unwrap();
     for (command, expected) in [("check", "is valid"), ("show", "either-form")] {
         for form in [&[file][..], &["--config", file]] {

@@ -39,6 +39,7 @@ impl Demo {
             .spawn()
             .unwrap();
         let stdout = child.stdout.take().unwrap();
+
         // More lines than a demo ever prints, so that the reader never waits for the test.
         let (send, lines) = mpsc::sync_channel(10_000);
         thread::spawn(move || {
@@ -48,6 +49,7 @@ impl Demo {
                 }
             }
         });
+
         Demo { child, lines, begun: Instant::now() }
     }
 
@@ -120,20 +122,24 @@ fn the_demo_succeeds_when_its_preferred_port_is_in_use() {
 
     let text = lines.join("\n");
     assert!(text.contains("Authorization: Basic dXNlcjA6c2VjcmV0MA=="), "{text}");
+
     let admin =
         text.rsplit("n1: mqtt").next().and_then(|rest| rest.split(", admin ").nth(1)?.split(',').next()).unwrap();
     assert!(text.contains(&format!("Console: http://127.0.0.1:{admin}/ (user admin, password demo-admin)")), "{text}");
     assert!(!text.contains("127.0.0.1:8080/"), "{text}");
+
     let rows: Vec<Vec<&str>> = lines
         .iter()
         .filter(|line| line.starts_with("VIN0000003 "))
         .map(|line| line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).skip(1).collect())
         .collect();
+
     assert_eq!(
         rows,
         [["online (n3)"; 3], ["online (n3)"; 3], ["offline", "offline", "(down)"], ["online (n3)"; 3],],
         "{text}"
     );
+
     let folder = folder(&lines);
     assert!(!Path::new(folder).exists(), "{folder} is left over");
 }
@@ -157,9 +163,11 @@ fn the_nodes_end_when_the_demo_is_killed() {
     let pids = pids(&lines);
     assert_eq!(pids.len(), 3);
     assert!(pids.iter().all(|pid| is_running(*pid)));
+
     demo.child.kill().unwrap();
     demo.child.wait().unwrap();
     wait_until_ended(&pids);
+
     // Nobody is left who could have done it.
     std::fs::remove_dir_all(folder(&lines)).unwrap();
 }

@@ -49,6 +49,7 @@ fn a_usage_error_exits_with_2() {
     ] {
         assert_eq!(run(arguments).status.code(), Some(2), "{arguments:?}");
     }
+
     for verb in leaves() {
         let arguments: Vec<&str> = verb.iter().map(String::as_str).chain(["--no-such-option"]).collect();
         assert_eq!(run(&arguments).status.code(), Some(2), "{verb:?}");
@@ -231,6 +232,7 @@ fn every_failing_command_exits_with_1_and_prints_the_reason() {
             .find(|line| line.strip_prefix(&verb).is_some_and(|rest| rest.is_empty() || rest.starts_with(' ')));
         line.unwrap_or_else(|| panic!("`{verb}` has no line here")).replace("NOBODY", &nobody)
     };
+
     thread::scope(|scope| {
         for verb in leaves() {
             let line = in_vain(&verb);
@@ -238,14 +240,17 @@ fn every_failing_command_exits_with_1_and_prints_the_reason() {
             if only_prints && !rollcall_test_platforms::linux_provides("/dev/full") {
                 continue;
             }
+
             scope.spawn(move || {
                 let arguments: Vec<&str> = line.split(' ').collect();
                 let mut command = rollcall(&arguments);
                 command.env("TMPDIR", "/nowhere");
+
                 if only_prints {
                     // Only being read can fail there.
                     command.stdout(File::options().write(true).open("/dev/full").unwrap());
                 }
+
                 let ended = command.stderr(Stdio::piped()).output().unwrap();
                 assert_eq!(ended.status.code(), Some(1), "{line}: {ended:?}");
                 assert!(ended.stderr.starts_with(b"rollcall: "), "{line}: {ended:?}");

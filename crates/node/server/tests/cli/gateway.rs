@@ -39,6 +39,7 @@ pub(crate) fn counting(knows_batches: bool) -> (String, Arc<Calls>) {
             thread::spawn(move || answer(stream, knows_batches, &calls));
         }
     });
+
     (url, calls)
 }
 
@@ -54,20 +55,25 @@ fn answer(stream: TcpStream, knows_batches: bool, calls: &Calls) {
             if read.read_line(&mut line).unwrap_or(0) == 0 {
                 return;
             }
+
             let line = line.trim_end();
             if line.is_empty() {
                 break;
             }
+
             authorized |= line.eq_ignore_ascii_case(AUTHORIZED);
             if let Some(bytes) = line.to_ascii_lowercase().strip_prefix("content-length: ") {
                 length = bytes.parse().unwrap();
             }
+
             if first.is_empty() {
                 first = line.to_owned();
             }
         }
+
         let mut body = vec![0; length];
         read.read_exact(&mut body).unwrap();
+
         let (status, more, body) = match first.strip_prefix("GET /client-id/") {
             _ if !authorized => ("401 Unauthorized", "", problem("bad_credentials")),
             Some(rest) => {
@@ -80,6 +86,7 @@ fn answer(stream: TcpStream, knows_batches: bool, calls: &Calls) {
             }
             None => ("405 Method Not Allowed", "", String::new()),
         };
+
         let response = format!("HTTP/1.1 {status}\r\n{more}Content-Length: {}\r\n\r\n{body}", body.len());
         if write.write_all(response.as_bytes()).is_err() {
             return;
@@ -97,10 +104,12 @@ fn one(id: &str, calls: &Calls) -> Answer {
     if id == "never" || id == "slow" && calls.slow.fetch_add(1, SeqCst) == 0 {
         return ("503 Service Unavailable", "Retry-After: 0\r\n", problem("no_quorum"));
     }
+
     if id.starts_with("on") {
         let found = "Rollcall-Node: n2\r\nRollcall-Epoch: 7\r\nRollcall-Partition: 3\r\nRollcall-Index: 42\r\n";
         return ("200 OK", found, "{\"online\":true}".to_owned());
     }
+
     ("200 OK", "", "{\"online\":false}".to_owned())
 }
 
@@ -108,9 +117,11 @@ fn many(body: &[u8]) -> Answer {
     let asked: serde_json::Value = serde_json::from_slice(body).unwrap();
     let ids: Vec<&str> = asked["client_ids"].as_array().unwrap().iter().map(|id| id.as_str().unwrap()).collect();
     assert!((1..=1000).contains(&ids.len()) && body.len() <= 1 << 20, "{} ids, {} bytes", ids.len(), body.len());
+
     if ids.contains(&"never") {
         return ("503 Service Unavailable", "Retry-After: 0\r\n", problem("no_quorum"));
     }
+
     let one = |id: &&str| match id.starts_with("on") {
         true => serde_json::json!({"client_id": id, "online": true, "epoch": 7, "node": "n2"}),
         false => serde_json::json!({"client_id": id, "online": false, "epoch": null, "node": null}),

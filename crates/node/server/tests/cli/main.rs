@@ -20,6 +20,7 @@ fn rollcall(arguments: &[&str]) -> Command {
     for (variable, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("ROLLCALL_")) {
         command.env_remove(variable);
     }
+
     // The saved context of the user who runs the tests must not apply.
     command.env("XDG_CONFIG_HOME", "/dev/null");
     command.args(arguments).stdin(Stdio::null());

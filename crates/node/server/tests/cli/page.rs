@@ -22,9 +22,11 @@ impl Command {
     fn parse(words: &[String], help: &str) -> Self {
         let mut lines = help.trim_end().lines().map(str::trim_end).peekable();
         let head = lines.by_ref().take_while(|line| *line != "Options:");
+
         // Each subcommand has its own section, so the list of them is omitted.
         let mut head: Vec<String> = head.map(str::to_owned).collect();
         head.truncate(head.iter().position(|line| line == "Commands:").unwrap_or(head.len()));
+
         let mut options: Vec<String> = Vec::new();
         while let Some(line) = lines.next_if(|line| line.is_empty() || line.starts_with(' ')) {
             if line.starts_with("  -") || line.starts_with("      --") {
@@ -37,9 +39,11 @@ impl Command {
                 } else if !option.ends_with(' ') {
                     option.push(' ');
                 }
+
                 option.push_str(line.trim());
             }
         }
+
         options.retain(|option| !option.starts_with("-h, --help"));
         let title = format!("rollcall {}", words.join(" ")).trim_end().to_owned();
         Self { title, head, options, tail: lines.map(str::to_owned).collect() }
@@ -69,6 +73,7 @@ fn render(commands: &[Command]) -> String {
             common.push(option);
         }
     }
+
     let mut text = format!("\n## Common options\n\n```text\n{}\n```\n", option_lines(&common));
     for command in commands {
         let (shared, own): (Vec<&String>, Vec<&String>) =
@@ -77,15 +82,18 @@ fn render(commands: &[Command]) -> String {
         if !own.is_empty() {
             parts.push(format!("Options:\n{}", option_lines(&own)));
         }
+
         if shared.len() == common.len() {
             parts.last_mut().unwrap().push_str("\nCommon options: all");
         } else if !shared.is_empty() {
             let flags: Vec<&str> = shared.iter().filter_map(|option| option.split(' ').next()).collect();
             parts.last_mut().unwrap().push_str(&format!("\nCommon options: {}", flags.join(", ")));
         }
+
         parts.push(command.tail.join("\n"));
         text.push_str(&format!("\n## `{}`\n\n```text\n{}\n```\n", command.title, parts.join("\n\n").trim_end()));
     }
+
     text.push('\n');
     text
 }
@@ -109,9 +117,11 @@ fn the_page_about_the_program_shows_the_help_of_every_command() {
     let (head, rest) = page.split_once(PAGE_START).expect("the page has lost its start mark");
     let (_, tail) = rest.split_once(PAGE_END).expect("the page has lost its end mark");
     let wanted = format!("{head}{PAGE_START}{text}{PAGE_END}{tail}");
+
     if std::env::var("ROLLCALL_TEST_REWRITE").is_ok_and(|value| value == "1") {
         fs::write(PAGE, &wanted).unwrap();
     }
+
     let found = fs::read_to_string(PAGE).unwrap();
     assert!(found == wanted, "{PAGE} is out of date; run the tests once with ROLLCALL_TEST_REWRITE=1");
 }

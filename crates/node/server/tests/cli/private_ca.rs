@@ -31,11 +31,13 @@ impl Server {
         let generated = rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("ca.pem"), format!("\u{feff}{}", generated.cert.pem())).unwrap();
+
         let key = PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
         #[expect(deprecated, reason = "TLS uses ring, which has no post-quantum key exchange")]
         let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let config = Arc::new(builder.with_single_cert(vec![generated.cert.der().clone()], key).unwrap());
+
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = Server { address: listener.local_addr().unwrap(), directory, received: Arc::default() };
         let received = Arc::clone(&server.received);
@@ -49,6 +51,7 @@ impl Server {
                 }
             }
         });
+
         server
     }
 
@@ -99,6 +102,7 @@ fn empty_file_variables_count_as_unset() {
     for line in ["users list --user u --url https://ADDRESS", "pub a b --user u --url mqtts://ADDRESS"] {
         server.assert_trusted(server.command(line).envs(empty.clone()).env("ROLLCALL_CA_FILE", "ca.pem"));
     }
+
     let show = || server.command("config show");
     let with_empty = show().env("ROLLCALL_CONFIG", "").env("ROLLCALL_ADMIN_PASSWORD_FILE", "").output().unwrap();
     assert_eq!(with_empty, show().output().unwrap());
@@ -109,9 +113,11 @@ fn a_saved_ca_applies_to_the_addresses_of_its_context_in_any_directory() {
     let server = Server::start();
     let set = "context set c --admin-url https://ADDRESS --mqtt-url mqtts://ADDRESS --ca-file ca.pem";
     assert!(server.command(set).output().unwrap().status.success());
+
     for line in ["nodes", "nodes --url https://ADDRESS --token t", "pub a b"] {
         server.assert_trusted(server.command(line).current_dir("/"));
     }
+
     server.assert_untrusted(&mut server.command("nodes --url https://ADDRESS/other"));
     assert!(server.command("context set c --ca-file").arg("").output().unwrap().status.success());
     server.assert_untrusted(&mut server.command("nodes"));

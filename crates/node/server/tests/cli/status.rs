@@ -62,6 +62,7 @@ fn ask(url: &str, ids: impl Iterator<Item = String> + Send + 'static, more: &[&s
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
+
     let mut stdin = child.stdin.take().unwrap();
     let writer = thread::spawn(move || ids.for_each(|id| write!(stdin, "{id}\r\n\n").unwrap()));
     let asked = child.wait_with_output().unwrap();
@@ -79,12 +80,14 @@ fn many_ids_are_batched_and_printed_in_order() {
         let (url, calls) = counting(knows_batches);
         let asked = ask(&url, ids(), &[]);
         assert_eq!(asked.status.code(), Some(0), "{asked:?}");
+
         let text = out(&asked);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines.len(), 2_503, "one header, 2502 ids");
         assert!(lines[1].starts_with("first") && lines[2_502].starts_with("last"));
         assert!(lines[2].starts_with("on0 ") && lines[2].contains("online"));
         assert!(lines[2_501].starts_with("off2499") && lines[2_501].contains("offline"));
+
         let single = calls.single.load(SeqCst);
         let batches = calls.batches.load(SeqCst);
         assert_eq!((single, batches), if knows_batches { (0, 3) } else { (2_502, 0) });
@@ -98,6 +101,7 @@ fn one_failed_lookup_does_not_fail_the_others() {
     let asked = ask(&url, ids, &["--json", "--retries", "0"]);
     assert_eq!(asked.status.code(), Some(1));
     assert!(complaint(&asked).contains("the status of one client is unknown"), "{asked:?}");
+
     let text = out(&asked);
     let answers: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(answers.len(), 53);
@@ -110,8 +114,10 @@ fn an_id_too_long_for_a_path_is_still_queried() {
     let (url, _) = counting(true);
     let asked = ask(&url, std::iter::once(id.clone()), &["--json"]);
     assert_eq!(asked.status.code(), Some(0), "{}", complaint(&asked));
+
     let answer: serde_json::Value = serde_json::from_str(out(&asked).lines().nth(1).unwrap()).unwrap();
     assert_eq!((&answer["client_id"], &answer["online"]), (&id.as_str().into(), &true.into()));
+
     let (url, _) = counting(false);
     let asked = ask(&url, std::iter::once(id), &["--json"]);
     assert!(asked.status.code() == Some(1) && out(&asked).contains("too long for a GET"));
@@ -125,6 +131,7 @@ fn a_password_is_read_from_a_file_unless_one_is_given() {
     let line = ["status", "on1", "--url", &url, "--user", "user0", "--password-file", file.to_str().unwrap()];
     assert!(complaint(&run(&line)).contains("--password-file"), "there is no such file");
     assert!(rollcall(&line).env("ROLLCALL_PASSWORD", "secret0").output().unwrap().status.success());
+
     std::fs::write(&file, "\u{feff}secret0\r\n").unwrap();
     assert!(run(&line).status.success());
 }

@@ -32,6 +32,7 @@ pub(crate) fn leaves() -> Vec<Verb> {
 fn add(verb: Verb, verbs: &mut Vec<Verb>) {
     let help = help(&verb);
     verbs.push(verb.clone());
+
     // The top-level help has several groups of commands.
     let (start, end) = if verb.is_empty() { ("Usage:", "Options:") } else { ("Commands:", "") };
     let listed = help.lines().skip_while(|line| !line.starts_with(start)).skip(1).take_while(|line| *line != end);

@@ -42,6 +42,7 @@ pub(crate) async fn run(replication: Arc<Replication>, broker: Arc<Broker>, stop
             }
         }
     };
+
     stop.run_until_cancelled(watching).await;
 }
 
@@ -88,6 +89,7 @@ impl<'a> Reporter<'a> {
             let partition = PartitionId(partition);
             reporting.push(join(self.report(partition, tracker), self.report_rejected_logins(partition)));
         }
+
         tokio::select! {
             biased;
             () = self.start_rounds(definitions) => {}
@@ -132,12 +134,14 @@ impl<'a> Reporter<'a> {
             }
             yield_after_batch(count).await;
         }
+
         for (count, (client_id, at)) in (1_usize..).zip(due) {
             if let Some(tracker) = self.tracker_of(&client_id) {
                 tracker.lock().record_http_publish(client_id, at);
             }
             yield_after_batch(count).await;
         }
+
         for (count, connection) in (1_usize..).zip(closed) {
             if thresholds.may_be_member(connection.client_id.as_str(), &connection.account.username)
                 && let Some(tracker) = self.tracker_of(&connection.client_id)
@@ -146,6 +150,7 @@ impl<'a> Reporter<'a> {
             }
             yield_after_batch(count).await;
         }
+
         self.request_checks(clients.into_iter().collect()).await;
     }
 
@@ -193,6 +198,7 @@ impl<'a> Reporter<'a> {
     async fn commit(&self, partition: PartitionId, revision: u64, reports: Vec<ActivityReport>) {
         let lease = &self.broker.lease;
         let Some(incarnation) = lease.current() else { return };
+
         let owner = Owner { node: self.replication.groups().me(), incarnation };
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         while !lease.has_ended(incarnation) {
@@ -212,6 +218,7 @@ impl<'a> Reporter<'a> {
             let recent = BootTime(until.0.saturating_sub(threshold_ms));
             Some(Observation { quiet: self.activity.quiet_period(&connection, recent), threshold_ms })
         })?;
+
         Some((thresholds.revision, batch))
     }
 }

@@ -16,11 +16,13 @@ impl Thresholds {
             AlertCondition::Silent { for_s } => Some(u64::from(for_s) * 1000),
             _ => None,
         };
+
         let mut fleets: Vec<(Option<u64>, Selector)> = Vec::new();
         for fleet in &definitions.fleets {
             let rules = definitions.rules.iter().filter(|rule| rule.fleet == fleet.name);
             fleets.push((rules.filter_map(silent_ms).min(), fleet.selector.clone()));
         }
+
         fleets.sort_by_key(|(duration_ms, _)| duration_ms.unwrap_or(u64::MAX));
         Thresholds { revision: definitions.revision, fleets }
     }

@@ -91,10 +91,12 @@ impl Tracker {
                 self.closed.shrink_to_fit();
                 break;
             };
+
             clients += 1;
             bytes += report.as_ref().map_or(0, |report| report.client_id.as_str().len());
             batch.reports.extend(report);
         }
+
         (clients > 0).then_some(batch)
     }
 
@@ -114,8 +116,10 @@ impl Tracker {
             Some(_) => (follows_publish.then_some(Stage::Publishing), Activity::Publishing(epoch)),
             None => (Some(Stage::Quiet { since, revision }), Activity::Quiet(epoch)),
         };
+
         self.timers.extend(due.map(|due| (due, client_id.clone())));
         self.watched.insert(client_id.clone(), Watched { epoch, due, reported: stage });
+
         let is_new = stage.is_some() && previous.is_none_or(|known| known.epoch != epoch || known.reported != stage);
         is_new.then(|| report_of(client_id, quiet, activity))
     }

@@ -26,6 +26,7 @@ pub(crate) async fn wait_for_replicas(replication: &Replication) {
             sleep(CATCH_UP_RETRY_DELAY).await;
         }
     };
+
     let all = join_all((0..groups.topology().partitions).map(PartitionId).map(catch_up));
     if timeout(CATCH_UP_TIMEOUT, all).await.is_err() {
         tracing::warn!("some partition replicas have not caught up yet; serving clients anyway");
@@ -56,12 +57,14 @@ impl FeedReader {
     fn deliver_due_will(&self, partition: PartitionId, entry: &FeedEntry, next: Option<&Arc<FeedEntry>>) {
         let Some(will) = entry.transition.will() else { return };
         let message = self.broker.wills.message_if_authorized(&entry.client_id, will).map(Arc::new);
+
         let handle = self.groups.handle(GroupId::partition(partition));
         let term = handle.filter(|own| own.is_leader()).and_then(|own| own.leading_term());
         let leader = term.is_some();
         if message.is_none() && leader {
             self.broker.wills.record_unauthorized(&entry.client_id, will);
         }
+
         match (next.filter(|next| next.triggered_will(entry)).map(|claim| claim.owner), message) {
             (Some(owner), message) if owner.node == self.me => {
                 self.broker.wills.publish_after_takeover(partition, entry, owner.incarnation, message)
@@ -72,7 +75,9 @@ impl FeedReader {
                 if !leader {
                     self.broker.wills.queued_for_store().record_incomplete(partition);
                 }
+
                 self.broker.wills.record_due(partition, entry, &message);
+
                 // Only the partition leader stores a retained will. `retained_wills.rs` covers a leader change.
                 let is_replica = leader || self.groups.readable_replica_of(partition).is_some();
                 if is_replica {
@@ -83,6 +88,7 @@ impl FeedReader {
                 } else {
                     self.broker.wills.deliver_due_once(partition, entry, &message, leader);
                 }
+
                 if leader && Mutant::WillFiredByLeaderToo.is_on() {
                     self.broker.wills.deliver_due(&entry.client_id, &message, leader);
                 }
@@ -116,6 +122,7 @@ impl FeedSink for FeedReader {
                 Transition::Disconnected(_) | Transition::Alert(_) => {}
             }
         }
+
         if let Some(last) = entries.last() {
             self.events.record_reached(partition, last.position);
         }
@@ -144,12 +151,14 @@ impl FeedSink for FeedReader {
 
     fn on_progress(&self, partition: PartitionId, position: FeedPosition) {
         self.health.record_read(partition);
+
         // Once the feed has moved past the log entry of a held-back will, no claim that triggered the will can follow,
         // so deliver the will.
         let is_over = self.held_wills.lock().get(&partition).is_some_and(|held| position > held.position);
         if is_over {
             self.deliver_held_will(partition, None);
         }
+
         self.broker.wills.record_progress(partition, position);
         self.events.progress.record_complete_through(partition, position);
     }

@@ -110,6 +110,7 @@ impl EventFeeds {
             "times that events expired before this node read them for its subscribers"
         );
         metrics::counter!(FEED_GAPS).increment(0);
+
         let partitions = (0..groups.topology().partitions).map(PartitionId);
         let followed = partitions.map(|partition| (partition, watch::Sender::new(None))).collect();
         EventFeeds { broker, groups, followed, progress }
@@ -124,6 +125,7 @@ impl EventFeeds {
             // This feed was unavailable when the first clients subscribed, so they may have missed events.
             self.broker.events.report_gap(MissingEvents { partition, from: None, to: position });
         }
+
         let (from, skip_to) = before.map_or((position, position), |before| (before.from, before.skip_to));
         followed.send_replace(Some(FollowedRange { from, reached: position, skip_to }));
     }
@@ -187,12 +189,14 @@ impl EventFeeds {
                     // must not be delivered twice.
                     cursor = cursor.max(reached);
                 }
+
                 self.progress.record_delivered(partition, cursor);
                 while cursor < reached {
                     cursor = self.deliver_next_batch(partition, cursor, &mut patience).await;
                     self.progress.record_delivered(partition, cursor);
                 }
             }
+
             if followed.changed().await.is_err() {
                 return;
             }
@@ -220,9 +224,11 @@ impl EventFeeds {
             self.broker.events.report_gap(MissingEvents { partition, from: Some(from), to: last });
             return last;
         }
+
         for entry in entries {
             self.deliver_entry(partition, &entry, patience).await;
         }
+
         last
     }
 
@@ -233,10 +239,12 @@ impl EventFeeds {
         if !self.broker.events.has_subscribers(topic) {
             return;
         }
+
         let json = event.to_json();
         let Some(eased) = self.broker.events.deliver(topic, &entry.client_id, json).await else { return };
         let began = Instant::now();
         let max = patience.remaining_at(began);
+
         // Once the time allowed for waiting on slow subscribers is used up, a subscriber with a full queue loses
         // events. It can detect the loss from the `prev_epoch` field of later events.
         if !max.is_zero() {
@@ -258,6 +266,7 @@ mod tests {
         let mut patience = StallBudget::new(now);
         let mut waited = Duration::ZERO;
         let step = Duration::from_millis(100);
+
         // It would be waited for all the time.
         for _ in 0..3000 {
             let wait = patience.remaining_at(now).min(step);
@@ -266,8 +275,10 @@ mod tests {
             waited += wait;
             now += step - wait;
         }
+
         let share = waited.as_secs_f64() / now.duration_since(start).as_secs_f64();
         assert!((0.30..0.55).contains(&share), "{share}");
+
         // And who is slow now and then is waited for at once, and for long.
         now += STALL_BUDGET_MAX * STALL_REFILL_DIVISOR;
         assert_eq!(patience.remaining_at(now), STALL_BUDGET_MAX);

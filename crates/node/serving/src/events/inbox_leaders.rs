@@ -24,6 +24,7 @@ pub(crate) async fn ingest_feeds(
     if stop.run_until_cancelled(groups.until_serving_format()).await.is_none() {
         return;
     }
+
     let partitions = groups.topology().partitions;
     let feeds: Vec<_> = (0..partitions).filter_map(|partition| events.watch(PartitionId(partition))).collect();
     let mut led: BTreeMap<InboxGroup, (Option<u64>, JoinSet<()>)> = BTreeMap::new();
@@ -34,6 +35,7 @@ pub(crate) async fn ingest_feeds(
             if std::mem::replace(known, term) == term {
                 continue;
             }
+
             takers.shutdown().await;
             let Some(term) = term else { continue };
             let taker = Arc::new(FeedIngester::new(Arc::clone(&replication), Arc::clone(&broker), group, term));
@@ -41,7 +43,9 @@ pub(crate) async fn ingest_feeds(
                 takers.spawn(Arc::clone(&taker).follow(feed.clone()));
             }
         }
+
         stop.run_until_cancelled(next_tick(LEADER_CHECK_INTERVAL)).await;
     }
+
     join_all(led.values_mut().map(|(_, takers)| takers.shutdown())).await;
 }

@@ -28,6 +28,7 @@ impl<'a> IngestBatch<'a> {
             if place >= BATCH_ENTRIES_MAX || bytes >= BATCH_BYTES_MAX {
                 return portion;
             }
+
             match &entry.transition {
                 // End the batch before this will: the entry after it determines which node publishes it, and that entry
                 // has not been read yet.
@@ -43,10 +44,12 @@ impl<'a> IngestBatch<'a> {
                     portion.entries.push(entry)
                 }
             }
+
             bytes +=
                 entry.client_id.as_str().len() + entry.facts.as_ref().map_or("", ConnectionDetails::username).len();
             portion.through = entry.position;
         }
+
         IngestBatch { through: read.last, ..portion }
     }
 }
@@ -91,6 +94,7 @@ mod tests {
                 facts: None,
             })
         });
+
         let read = FeedRead::unfiltered(entries.collect(), at(last));
         let IngestBatch { entries, through } = IngestBatch::from_read(&read, at(0));
         (entries.iter().map(|entry| entry.position.ordinal).collect(), through.ordinal)

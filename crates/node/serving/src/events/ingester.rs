@@ -102,18 +102,22 @@ impl FeedIngester {
                     () = until_filterable(self.replication.groups(), partition) => continue,
                 },
             };
+
             let mut take = empty_ingest(partition, Some(bookmark), cursor);
             if has_more {
                 let Some((read, through)) = self.read_next_batch(partition, cursor, poll_until, &mut take).await else {
                     sleep(RETRY_DELAY).await;
                     continue;
                 };
+
                 if read.gap || !read.entries.is_empty() || read.passed_epoch.is_some() {
                     move_by.get_or_insert_with(|| poll_until.unwrap_or_else(|| self.next_commit_time()));
                 }
+
                 cursor = through;
                 take.source = IngestSource::Feed { partition, after: Some(bookmark), through };
             }
+
             if !take.messages.is_empty() {
                 // The wait for a permit is deducted from the time that this feed may pause for slow subscribers.
                 // Otherwise the pauses of many feeds would add up.
@@ -126,6 +130,7 @@ impl FeedIngester {
             } else {
                 continue;
             }
+
             bookmark = cursor;
             move_by = None;
         }
@@ -201,6 +206,7 @@ impl FeedIngester {
                 gap.to.conditions = conditions;
                 take.messages.push(gap);
             }
+
             metrics::counter!(FEED_GAPS).increment(1);
             let has_sessions = self.inspect(|state, _| state.counts().sessions > 0)?;
             self.broker.losses.record(Loss::new(LossReason::FeedGap, LossSubject::Unknown), has_sessions.into());
@@ -208,6 +214,7 @@ impl FeedIngester {
         } else {
             self.fill(take, partition, entries).await?;
         }
+
         let is_idle_poll = poll_until.is_some() && read.entries.is_empty();
         (through > cursor || is_idle_poll).then_some((read, through))
     }
@@ -218,6 +225,7 @@ impl FeedIngester {
                 let begun = entries.iter().filter(|entry| ends_inbox(state, entry));
                 take.new_sessions.extend(begun.map(|entry| (entry.client_id.clone(), entry.epoch)));
             }
+
             let in_event = |kind: EventKind| TopicInterest::in_event(state, kind.topic());
             let connected = LazyCell::new(|| in_event(EventKind::Connected));
             let disconnected = LazyCell::new(|| in_event(EventKind::Disconnected));
@@ -225,6 +233,7 @@ impl FeedIngester {
                 let alerts = [EventKind::AlertRaised, EventKind::AlertCleared].map(in_event);
                 alerts.iter().any(|interest| interest.plain || interest.needs_routes)
             });
+
             let interest_in = |entry: &FeedEntry| match &entry.transition {
                 Transition::Connected => *connected,
                 Transition::Disconnected(_) => *disconnected,
@@ -235,19 +244,23 @@ impl FeedIngester {
                     TopicInterest::in_will(state, &will.message.topic)
                 }
             };
+
             let all = entries.iter().map(|entry| (*entry, interest_in(entry)));
             all.filter(|(_, interest)| interest.plain || interest.needs_routes).collect()
         })?;
+
         if wanted.iter().any(|(_, interest)| interest.needs_routes) && !self.broker.events.wait_for_inbox_routes().await
         {
             return None;
         }
+
         for (entry, interest) in wanted {
             if entry.transition.will().is_some() {
                 take.closed_connections.push((entry.client_id.clone(), entry.epoch));
             }
             take.messages.extend(self.publish_for(partition, entry, interest).await);
         }
+
         Some(())
     }
 
@@ -261,15 +274,19 @@ impl FeedIngester {
             let event = FeedEvent::from_entry(partition, entry, node.as_ref())?;
             (Events::message_for_inboxes(event.kind().topic(), event.to_json()), false)
         };
+
         if interest.needs_routes {
             let events = &self.broker.events;
             let mut to = events.recipients_in_group(self.group, &publish.message, &entry.client_id, is_will).await;
             to.plain |= interest.plain;
+
             if is_will {
                 to.shared.clear();
             }
+
             publish.to = to;
         }
+
         (publish.to.plain || !publish.to.shared.is_empty()).then_some(publish)
     }
 
@@ -279,12 +296,14 @@ impl FeedIngester {
         let mut topics: Vec<&str> = take.messages.iter().map(|publish| publish.message.topic.as_str()).collect();
         topics.sort_unstable();
         topics.dedup();
+
         let is_pressed =
             || self.inspect(|state, now| topics.iter().any(|topic| state.pressure(topic, now) > 0)) == Some(true);
         let max = patience.remaining_at(began);
         while began.elapsed() < max && is_pressed() {
             sleep(CONGESTION_CHECK_INTERVAL).await;
         }
+
         patience.spend(began.elapsed(), Instant::now());
     }
 
@@ -294,6 +313,7 @@ impl FeedIngester {
         // entries that this task has skipped.
         let handle = self.replication.groups().handle(GroupId::inbox_group(self.group))?;
         handle.leading_term().filter(|term| *term == self.term)?;
+
         let outcome =
             self.replication.inboxes().propose_maintenance(self.group, InboxMaintenance::Ingest(Box::new(take))).await;
         let Ok(Outcome::FeedOffset(bookmark, ended)) = outcome else { return None };
@@ -326,6 +346,7 @@ fn ends_inbox(state: &InboxState, entry: &FeedEntry) -> bool {
         InboxQueryResponse::Sessions(found) => found.iter().any(|session| *session.username != *facts.username()),
         _ => false,
     };
+
     // Skip the costly username lookup if the connection has a nonzero session expiry. Such a connection attaches to the
     // inbox, and attaching ends the stored session if it belongs to another user.
     state.epoch_of(&entry.client_id).is_some_and(|attached| attached < entry.epoch)

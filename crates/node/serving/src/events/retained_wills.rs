@@ -37,10 +37,12 @@ pub(crate) async fn repair_retained_wills(
     if stop.run_until_cancelled(groups.until_serving_format()).await.is_none() {
         return;
     }
+
     let mut repairs = Vec::new();
     for partition in (0..groups.topology().partitions).map(PartitionId) {
         repairs.push(Repair { replication: replication.clone(), broker: broker.clone(), partition }.run(lease.clone()));
     }
+
     stop.run_until_cancelled(join_all(repairs)).await;
 }
 
@@ -62,12 +64,14 @@ impl Repair {
         loop {
             let checked = cursor;
             cursor = self.inspect(|state| state.feed().last_position()).flatten();
+
             let time = self.inspect(PartitionState::time);
             let term = self.leading_term();
             let current = term.zip(lease.serving()).map(|serving| (serving, queued.rejected_count()));
             if current != repaired {
                 queued.record_incomplete(self.partition);
             }
+
             if time.is_none() {
                 // A suspended replica stores no wills, and may resume in the same term.
                 repaired = None;
@@ -80,10 +84,12 @@ impl Repair {
                 self.repair(since, is_last_will).await;
                 repaired = current;
             }
+
             match repaired.filter(|_| current == repaired) {
                 Some((_, rejected)) if self.leading_term() == term => queued.record_repaired(self.partition, rejected),
                 _ => queued.record_incomplete(self.partition),
             }
+
             // New subscriptions wait for a repair, so it must start at once.
             let handle = self.replication.groups().handle(GroupId::partition(self.partition));
             tokio::select! {
@@ -115,11 +121,14 @@ impl Repair {
                 }
                 wills.truncate(start);
             }
+
             if wills.is_empty() || self.replication.groups().readable_replica_of(self.partition).is_none() {
                 return;
             }
+
             sleep(RETRY_DELAY).await;
         }
+
         tracing::warn!(partition = %self.partition, wills = wills.len(), "cannot check whether recent wills are retained");
     }
 
@@ -131,9 +140,11 @@ impl Repair {
         if !missing?.contains(&true) {
             return Some(());
         }
+
         // A claim that the replica lacks after this is newer than the generation, and so are its messages.
         let generation = self.replication.retained().begin_generation().await?;
         self.replication.catch_up(self.partition).await.then_some(())?;
+
         let stores: Vec<_> = wills.iter().map(|entry| self.store_if_missing(entry, generation)).collect();
         join_all(stores).await.into_iter().collect()
     }
@@ -142,15 +153,18 @@ impl Repair {
         if !self.inspect(|state| is_last_will(state, entry))? {
             return Some(false);
         }
+
         let will = &entry.transition.will()?.message;
         let selection = TopicSelection { filter: &will.topic, prefix: "" };
         let listing = self.replication.retained().list(selection, None, 1).await.ok()?;
         let Some(ListedMessage { message, origin: Some(origin) }) = listing.messages.first() else {
             return Some(false);
         };
+
         let rest = entry.client_id.as_str().strip_prefix(origin.client_id.as_str());
         let is_own = rest.is_some_and(|rest| rest.is_empty() || origin.client_id.len() >= TRUNCATED_ID_BYTES);
         let due_at = self.inspect(|state| state.real_time().to_wall_clock(entry.at))?;
+
         // A message of the next connection must stay, however soon it followed the will.
         let skew_ms = if self.inspect(|state| is_of_last_connection(state, entry))? { CLOCK_SKEW_MS } else { 0 };
         Some(is_own && origin.at_ms <= due_at.unix_ms() + skew_ms && message.payload != will.payload)
@@ -160,14 +174,17 @@ impl Repair {
         if !self.is_missing(entry).await? {
             return Some(());
         }
+
         let message = self.broker.wills.message_if_authorized(&entry.client_id, entry.transition.will()?);
         let Some(message) = message else { return Some(()) };
+
         let position = WritePosition::of_will(entry.epoch);
         match self.replication.retained().advance_writer(entry.client_id.as_str(), &message.topic, position).await {
             // A wrong clock made a later connection's message look older than the will.
             Err(RetainError::Outdated) => return Some(()),
             result => result.ok()?,
         }
+
         let version = RetainedVersion { generation, position: 0 };
         match self.replication.retained().store_delayed(Arc::new(message), entry.client_id.as_str(), version).await {
             Ok(true) | Err(RetainError::LimitReached | RetainError::TooLarge) => Some(()),
@@ -207,10 +224,12 @@ fn recent_wills(state: &PartitionState, since: ClusterTime, filter: WillFilter) 
         entry.at.plus_ms(LOOKBACK_MS) >= since && entry.transition.will().is_some_and(|will| will.message.retain)
     });
     entries.sort_by_key(|entry| Reverse(entry.epoch));
+
     let mut seen = BTreeSet::new();
     entries.retain(|entry| {
         let topic = entry.transition.will().map(|will| will.message.topic.clone());
         seen.insert((entry.client_id.clone(), topic)) && filter(state, entry)
     });
+
     entries
 }

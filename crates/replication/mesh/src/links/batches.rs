@@ -58,11 +58,13 @@ impl FrameBatcher {
                 return Poll::Pending;
             }
         }
+
         if self.sent_bulk {
             let room = BATCH_FRAMES_MAX - self.buffered.len();
             self.buffered.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(room));
             self.buffered.sort_by_key(is_bulk);
         }
+
         let mut bytes = 0;
         let mut count = 0;
         for frame in &self.buffered {
@@ -73,6 +75,7 @@ impl FrameBatcher {
             bytes += size;
             count += 1;
         }
+
         let rest = if count == self.buffered.len() { Vec::new() } else { self.buffered.split_off(count) };
         let frames = std::mem::replace(&mut self.buffered, rest);
         self.sent_bulk = frames.iter().any(is_bulk);
@@ -141,6 +144,7 @@ impl Stream for ReplyBatches {
         if this.ended {
             return Poll::Ready(None);
         }
+
         match ready!(this.batches.poll_batch(cx)) {
             Some(batch) => Poll::Ready(Some(Ok(batch))),
             None => {
@@ -179,14 +183,17 @@ mod tests {
             backlog.fetch_add(bytes, Ordering::Relaxed);
             sender.try_send(Frame { call, body: Some(frame::Body::Request(request)) }).unwrap();
         };
+
         let inboxes = GroupId::inbox_group(rollcall_types::InboxGroup(0));
         for (call, bytes) in [(1, BATCH_BYTES), (2, BATCH_BYTES), (3, 1)] {
             send(call, inboxes, 7, bytes);
         }
         assert_eq!(next(&mut batches), Some(vec![1]));
+
         send(4, GroupId::CLUSTER, 1, 10);
         send(5, inboxes, 0, 10);
         assert_eq!(next(&mut batches), Some(vec![4, 5]));
+
         send(6, GroupId::CLUSTER, 1, 10);
         assert_eq!(next(&mut batches), Some(vec![2]), "nor do they starve");
         assert_eq!(next(&mut batches), Some(vec![6, 3]));
@@ -197,16 +204,19 @@ mod tests {
         let (sender, queue) = mpsc::channel(100);
         let backlog = Backlog::default();
         let mut batches = RequestBatches(FrameBatcher::new(queue, Arc::clone(&backlog), Arc::new(Metrics::new())));
+
         for (call, bytes) in [(1, 10), (2, 0), (3, BATCH_BYTES - 10), (4, 1), (5, 2 * BATCH_BYTES), (6, 1), (7, 1)] {
             backlog.fetch_add(bytes, Ordering::Relaxed);
             sender.try_send(request(call, bytes)).unwrap();
         }
+
         assert_eq!(next(&mut batches), Some(vec![1, 2, 3]));
         assert_eq!(next(&mut batches), Some(vec![4]));
         assert_eq!(next(&mut batches), Some(vec![5]));
         assert_eq!(next(&mut batches), Some(vec![6, 7]));
         assert_eq!(backlog.load(Ordering::Relaxed), 0);
         assert_eq!(next(&mut batches), None);
+
         drop(sender);
         assert!(batches.next().now_or_never().unwrap().is_none());
     }

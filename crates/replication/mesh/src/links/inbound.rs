@@ -83,14 +83,17 @@ impl Inbound {
     ) {
         let (place, former) = self.links.inbound.register((self.from, dialled_by), connection_ended);
         let _gone: DropGuard = place.stopped.clone().drop_guard();
+
         if let Some(former) = former {
             // Wait for the handlers of the peer's previous link, which normally stop at once. The timeout keeps a stuck
             // handler from blocking the new link.
             let _ = tokio::time::timeout(PREVIOUS_LINK_TIMEOUT, former.stopped.cancelled()).await;
         }
+
         tracing::debug!(peer = %self.from, node = %self.links.local.name, "inbound link opened");
         let reason = self.read(stream, &place.stop).await;
         tracing::debug!(peer = %self.from, why = reason.message(), "inbound link closed");
+
         let _ = self.close_status.set(reason);
         self.tasks.shutdown().await;
         self.links.inbound.unregister((self.from, dialled_by), place.serial);
@@ -108,12 +111,15 @@ impl Inbound {
                     Err(status) => return status,
                 },
             };
+
             if batch.version != PROTOCOL_VERSION {
                 return Status::failed_precondition(version_mismatch_message(batch.version));
             }
+
             if !self.reap_handlers() {
                 return Status::internal("a call handler on this node panicked");
             }
+
             let now = Instant::now();
             self.links.local.metrics.received.increment(batch.frames.len() as u64);
             for frame in batch.frames {
@@ -136,6 +142,7 @@ impl Inbound {
                 return false;
             }
         }
+
         true
     }
 
@@ -160,15 +167,19 @@ impl Inbound {
             let asked = Kind::from_number(kind).map_or("unknown", |kind| kind.as_str_name());
             tracing::info_span!(target: trace::TRACE, "answer a node", otel.kind = "server", asked, from = %from, group)
         });
+
         let job = Job { number: (!one_way).then_some(number), call, deadline, span };
         if lane == 0 {
             if self.is_full() {
                 return self.refuse(number, rollcall_contracts::CallError::OVERLOADED);
             }
+
             let handler = Arc::clone(&self.links.local.handler);
             let replies = self.replies.clone();
+
             // Boxed, because tokio copies a task's future about ten times.
             let mut handling = Box::pin(async move { handle_job(&*handler, &replies, job).await });
+
             // These handlers rarely wait, and cost less than a task. Others could delay the calls behind them.
             let is_brief = matches!(Kind::from_number(kind), Some(Kind::ReadPoint | Kind::ConfirmTerm));
             match catch_unwind(AssertUnwindSafe(|| is_brief && handling.as_mut().now_or_never().is_some())) {
@@ -177,12 +188,15 @@ impl Inbound {
                 // Unwinding this task would let the peer's next link start before the other handlers have stopped.
                 Err(panic) => drop(self.tasks.spawn(async move { resume_unwind(panic) })),
             }
+
             return;
         }
+
         let lane = (from, lane);
         if !self.lanes.contains_key(&lane) && !self.open_lane(lane) {
             return self.refuse(number, "too many lanes are in use");
         }
+
         let full = self.lanes.get(&lane).is_none_or(|jobs| jobs.try_send(job).is_err());
         if full {
             self.links.local.metrics.lanes_full.increment(1);
@@ -197,6 +211,7 @@ impl Inbound {
             return self
                 .reply(number, reply::Result::NotPassedOn(rollcall_contracts::CallError::OVERLOADED.to_owned()));
         }
+
         match self.relay_budget.forward(&self.links, self.from, request) {
             Ok(passed_on) => {
                 let replies = self.replies.clone();
@@ -223,6 +238,7 @@ impl Inbound {
             self.links.local.metrics.lanes_full.increment(1);
             return false;
         }
+
         let (sender, mut jobs) = mpsc::channel::<Job>(LANE_QUEUE_MAX);
         let handler = Arc::clone(&self.links.local.handler);
         let replies = self.replies.clone();
@@ -235,6 +251,7 @@ impl Inbound {
                 }
             }
         });
+
         self.lanes.insert(lane, sender);
         true
     }
@@ -258,6 +275,7 @@ async fn handle_job(handler: &dyn PeerHandler, replies: &mpsc::Sender<Frame>, jo
     let handled = async {
         let outcome = handler.handle(call).await;
         let Some(number) = number else { return };
+
         let result = match outcome {
             Ok(payload) if payload.len() > PAYLOAD_BYTES_MAX => {
                 // The response is too large to send. An error response would wrongly imply that the call had no effect,

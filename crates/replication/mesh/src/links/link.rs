@@ -75,18 +75,22 @@ impl Link {
                 "the payload of {bytes} bytes exceeds the limit for a call ({PAYLOAD_BYTES_MAX})"
             )));
         }
+
         let deadline = deadline.min(CALL_DEADLINE_MAX);
         let expires_at = Instant::now() + deadline;
         request.deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX).max(1);
+
         let room = match self.queue.try_reserve() {
             Ok(room) => room,
             Err(mpsc::error::TrySendError::Full(())) => return Err(CallError::Full),
             Err(mpsc::error::TrySendError::Closed(())) => return Err(self.unreachable()),
         };
+
         if self.backlog.fetch_add(bytes, Ordering::Relaxed) + bytes > QUEUE_BYTES_MAX {
             self.backlog.fetch_sub(bytes, Ordering::Relaxed);
             return Err(CallError::Full);
         }
+
         let (sender, receiver) = oneshot::channel();
         let mut waiting = self.pending.lock();
         let refusal = match &waiting.close_reason {
@@ -94,13 +98,16 @@ impl Link {
             None if waiting.calls.len() >= self.pending_max => Some(CallError::Full),
             None => None,
         };
+
         if let Some(refusal) = refusal {
             self.backlog.fetch_sub(bytes, Ordering::Relaxed);
             return Err(refusal);
         }
+
         let call = waiting.next_number;
         waiting.next_number += 1;
         waiting.calls.insert(call, sender);
+
         // Send while holding the lock, so that calls are queued in the order of their numbers.
         room.send(Frame { call, body: Some(frame::Body::Request(request)) });
         drop(waiting);
@@ -117,6 +124,7 @@ impl Link {
                 let Some(frame::Body::Reply(answer)) = frame.body else {
                     return Err("the peer sent a frame that is not a response".to_owned());
                 };
+
                 let outcome = match answer.result {
                     Some(reply::Result::Payload(payload)) => Ok(payload),
                     Some(reply::Result::Refused(sentence)) => Err(CallError::Refused(sentence)),
@@ -124,15 +132,18 @@ impl Link {
                     Some(reply::Result::Unanswered(sentence)) => Err(CallError::Unknown(sentence)),
                     None => Err(CallError::Unknown("the peer sent an empty response".to_owned())),
                 };
+
                 // There is no entry if the caller has timed out or dropped the call.
                 if let Some(sender) = waiting.calls.remove(&frame.call) {
                     answered.push((sender, outcome));
                 }
             }
         }
+
         for (sender, outcome) in answered {
             let _ = sender.send(outcome);
         }
+
         Ok(())
     }
 
@@ -193,6 +204,7 @@ impl PendingCall {
             Ok(Err(_)) => Err(CallError::Unknown("the link ended".to_owned())),
             Err(_) => Err(CallError::Unknown(format!("timed out after {} ms", self.deadline.as_millis()))),
         };
+
         self.link.metrics.record_call(&outcome);
         outcome
     }
@@ -248,10 +260,13 @@ mod tests {
         let first = link.begin_call(request(1), SECOND).unwrap();
         let _second = link.begin_call(request(1), SECOND).unwrap();
         assert_eq!(link.begin_call(request(1), SECOND).err(), Some(CallError::Full));
+
         drop(first);
+
         // The writer has not taken the frames yet: the queue still has no room.
         assert_eq!(link.begin_call(request(1), SECOND).err(), Some(CallError::Full));
         assert_eq!(batches.next().await.unwrap().frames.len(), 2);
+
         let _third = link.begin_call(request(1), SECOND).unwrap();
         assert_eq!(link.begin_call(request(1), SECOND).err(), Some(CallError::Full));
     }
@@ -267,8 +282,10 @@ mod tests {
                 Err(error) => refusal = Some(error),
             }
         }
+
         assert_eq!(refusal, Some(CallError::Full));
         assert_eq!(calls.len(), 8);
+
         while link.backlog.load(Ordering::Relaxed) > 0 {
             assert!(batches.next().await.is_some());
         }

@@ -57,6 +57,7 @@ pub(crate) fn set_peers(links: &Arc<Links>, wanted: BTreeMap<NodeId, String>) {
         links.local.tasks.spawn(maintain_link(Arc::clone(&peer), Arc::clone(links)));
         peer
     });
+
     // A new peer may already have dialled this node, in which case it is connected immediately.
     changed.into_iter().for_each(|id| links.refresh_connectivity(id));
     links.peers.changed.notify_one();
@@ -73,6 +74,7 @@ async fn maintain_link(peer: Arc<Peer>, links: Arc<Links>) {
             Some(Ok(_)) => {}
             Some(Err(_)) | None => break,
         }
+
         let opened = match peer.stop.run_until_cancelled(tokio::time::timeout(DIAL_TIMEOUT, open(&peer, &links))).await
         {
             None => break,
@@ -82,13 +84,16 @@ async fn maintain_link(peer: Arc<Peer>, links: Arc<Links>) {
                 Err(DialError::Unreachable(format!("connecting to {} timed out after {ms} ms", peer.address())))
             }
         };
+
         match opened {
             Ok((link, answers, client)) => {
                 tracing::info!(peer = %peer.id, address = %peer.address(), "connected to peer");
                 failures = DialFailures::default();
+
                 let since = Instant::now();
                 let why = run_link(&peer, &links, &link, answers, client).await;
                 tracing::info!(peer = %peer.id, address = %peer.address(), %why, "lost the connection to peer");
+
                 if since.elapsed() >= BACKOFF_RESET_UPTIME {
                     pause = BACKOFF_INITIAL;
                 }
@@ -101,9 +106,11 @@ async fn maintain_link(peer: Arc<Peer>, links: Arc<Links>) {
                     }
                     None => tracing::debug!(peer = %peer.id, %why, "cannot connect to peer"),
                 }
+
                 *peer.state.write() = State::Down(why);
             }
         }
+
         let wait = pause.mul_f64(rand::rng().random_range(0.5..=1.0));
         pause = (pause * 2).min(BACKOFF_MAX);
         tokio::select! {
@@ -112,6 +119,7 @@ async fn maintain_link(peer: Arc<Peer>, links: Arc<Links>) {
             () = tokio::time::sleep(wait) => {}
         }
     }
+
     *peer.state.write() = State::Down("this node no longer connects to the peer".to_owned());
 }
 
@@ -140,17 +148,21 @@ async fn run_link(
 ) -> String {
     *peer.state.write() = State::Up(Arc::clone(link));
     links.refresh_connectivity(peer.id);
+
     let ended = links.local.shutdown.child_token();
     let _ended = ended.clone().drop_guard();
     links.local.tasks.spawn(serve_return_link(Arc::clone(links), peer.id, client, ended));
+
     let mut identity = links.local.identity.subscribe();
     identity.mark_unchanged();
+
     let why = tokio::select! {
         biased;
         () = WhenWoken::new(peer.stop.cancelled()) => "this node closed the link".to_owned(),
         _ = WhenWoken::new(identity.changed()) => "this node's id changed".to_owned(),
         why = link.receive_all(answers) => why,
     };
+
     // Mark the link as down first, so that a caller whose call fails does not see it as up.
     *peer.state.write() = State::Down(why.clone());
     links.refresh_connectivity(peer.id);

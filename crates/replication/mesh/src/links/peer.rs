@@ -65,6 +65,7 @@ impl Peer {
             }
             State::Down(why) => returns.get(self.id).ok_or_else(|| CallError::Unreachable(why.clone()))?,
         };
+
         link.begin_call(request, deadline)
     }
 

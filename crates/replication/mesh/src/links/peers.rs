@@ -40,6 +40,7 @@ impl Peers {
             }
             keep
         });
+
         for (id, address) in wanted {
             if let Some(peer) = by_id.get(&id) {
                 peer.set_address(&address);
@@ -47,6 +48,7 @@ impl Peers {
             }
             by_id.insert(id, start(id, address));
         }
+
         &before ^ &by_id.keys().copied().collect()
     }
 }

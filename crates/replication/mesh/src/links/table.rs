@@ -47,6 +47,7 @@ impl Links {
         let Some(peer) = self.peers.get(to) else {
             return Err(CallError::Unreachable(format!("node {to} is not a peer of this node")));
         };
+
         if let Some(NextHop::Relay(node)) = self.next_hops.next_hop(to)
             && let Some(common) = self.peers.get(node)
         {
@@ -59,6 +60,7 @@ impl Links {
                 }
             }
         }
+
         peer.begin_call(&self.return_links, request, deadline)
     }
 
@@ -70,6 +72,7 @@ impl Links {
             if is_up { set.insert(id) } else { set.remove(&id) }
         });
         self.next_hops.publish(&self.connected);
+
         let count = u32::try_from(self.connected.borrow().len()).unwrap_or(u32::MAX);
         self.local.metrics.links.set(f64::from(count));
     }

@@ -75,6 +75,7 @@ impl Service<http::Request<Body>> for AuthRouter {
         if request.uri().path() == HELLO_PATH {
             return self.hello.call(request);
         }
+
         match request.extensions().get::<Arc<ConnectionAuth>>().and_then(|session| session.caller()) {
             // Join messages are small, so they use the same size limits as the handshake RPC.
             Some(_) if request.uri().path() == JOIN_PATH => self.hello.call(request),
@@ -119,6 +120,7 @@ impl MeshService for Endpoint {
         if version != PROTOCOL_VERSION {
             return Err(Status::failed_precondition(version_mismatch_message(version)));
         }
+
         let step = match claim {
             None => {
                 let nonce = secret::nonce();
@@ -138,10 +140,12 @@ impl MeshService for Endpoint {
                         self.links.local.log_refusal(refusal.message());
                     }
                 })?;
+
                 session.accept(caller);
                 hello_reply::Step::Welcome(welcome)
             }
         };
+
         Ok(Response::new(HelloReply { step: Some(step) }))
     }
 
@@ -213,48 +217,58 @@ impl Endpoint {
             }
             Some(_) | None => {}
         }
+
         if claim.nonce.len() != secret::NONCE_BYTES {
             return Err(Status::invalid_argument("the caller's challenge has an invalid size"));
         }
+
         if claim.cluster_name.len() > CLUSTER_NAME_BYTES_MAX || claim.cluster_id.len() > CLUSTER_NAME_BYTES_MAX {
             return Err(Status::invalid_argument("the caller's cluster name or id is too long"));
         }
+
         if claim.cluster_name != local.cluster_name {
             return Err(Status::failed_precondition(format!(
                 "the called node belongs to the cluster named `{}`, the caller to `{}`",
                 local.cluster_name, claim.cluster_name
             )));
         }
+
         let identity = local.identity();
         let known = identity.as_ref().map_or("", |i| i.cluster_id.as_str());
         if claim.target != 0 && !claim.cluster_id.is_empty() && claim.cluster_id != known {
             let dial = ForeignDial { cluster_id: claim.cluster_id.clone(), at: tokio::time::Instant::now() };
             local.foreign_dial.send_replace(Some(dial));
         }
+
         if !known.is_empty() && !claim.cluster_id.is_empty() && known != claim.cluster_id {
             return Err(Status::failed_precondition(format!(
                 "the called node belongs to the cluster with id {known}, the caller to {}",
                 claim.cluster_id
             )));
         }
+
         let caller = if claim.target == 0 { Caller::Guest } else { validate_peer(claim, identity.as_ref())? };
         let hello = match caller {
             Caller::Guest => Bytes::from(local.hello.hello()),
             Caller::Peer(_) => Bytes::new(),
         };
+
         if hello.len() > HELLO_BYTES_MAX {
             tracing::error!(bytes = hello.len(), "this node's hello is too large to send");
             return Err(Status::internal("the called node's hello is too large"));
         }
+
         let mut welcome = Welcome {
             node: identity.as_ref().map_or(0, |i| i.node_id.0),
             cluster_id: known.to_owned(),
             hello,
             proof: Bytes::new(),
         };
+
         if let Some(secret) = shared {
             welcome.proof = Bytes::from(secret.prove_welcome(claim, challenge, &welcome));
         }
+
         Ok((caller, welcome))
     }
 }
@@ -271,18 +285,21 @@ fn validate_peer(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, S
             identity.node_id, claim.target
         )));
     }
+
     if claim.cluster_id != identity.cluster_id {
         return Err(Status::failed_precondition(format!(
             "the called node belongs to the cluster with id {}, but the caller sent no cluster id",
             identity.cluster_id
         )));
     }
+
     if claim.node == 0 || claim.node == identity.node_id.0 {
         return Err(Status::failed_precondition(format!(
             "the caller's node id {} is invalid: it is 0 or the called node's id",
             claim.node
         )));
     }
+
     Ok(Caller::Peer(NodeId(claim.node)))
 }
 
@@ -291,8 +308,10 @@ fn validate_peer(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, S
 async fn run_return_link(links: Arc<Links>, peer: NodeId, link: Arc<Link>, answers: Streaming<FrameBatch>) {
     links.return_links.register(peer, &link);
     links.refresh_connectivity(peer);
+
     let received = links.local.shutdown.run_until_cancelled(link.receive_all(answers)).await;
     let why = received.unwrap_or_else(|| "this node's mesh has shut down".to_owned());
+
     // Unregister the link first, so that a caller whose call fails does not see it as up.
     links.return_links.unregister(peer, &link);
     links.refresh_connectivity(peer);

@@ -26,6 +26,7 @@ pub(crate) fn server(local: &LocalNode) -> Result<Server, tonic::transport::Erro
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT));
+
     match &*local.tls.borrow() {
         Some(files) => server.tls_config(tls::server(files).timeout(HANDSHAKE_TIMEOUT)),
         None => Ok(server),
@@ -50,11 +51,13 @@ pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server,
             Box::pin(incoming(Arc::clone(&links), Arc::clone(&listener), Arc::clone(&room))),
             retired.clone().cancelled_owned(),
         );
+
         links.local.tasks.spawn(async move {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the mesh server failed");
             }
         });
+
         server = loop {
             let changed = tokio::select! {
                 () = links.local.shutdown.cancelled() => return,
@@ -63,11 +66,13 @@ pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server,
             if changed.is_err() {
                 return;
             }
+
             match self::server(&links.local) {
                 Ok(renewed) => break renewed,
                 Err(error) => tracing::error!(%error, "renewed mesh certificates cannot be used"),
             }
         };
+
         retired.cancel();
     }
 }
@@ -90,9 +95,11 @@ fn incoming(
                 }
             }
         };
+
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "cannot set tcp_nodelay");
         }
+
         let ended = links.local.shutdown.child_token();
         let stream = AcceptedStream::new(socket, ended.clone(), place, links.local.tasks.token());
         room.register(stream.session(), ended);

@@ -110,10 +110,12 @@ impl IncomingStreams {
             }
             *place = StreamCursor::new(batch.stream);
         }
+
         place.responses = place.responses.split_off(&batch.settled);
         let mut slow = Vec::new();
         let clock_us = micros(self.created_at.elapsed());
         let in_flight = Duration::from_micros(batch.sent_by_us.map_or(0, |sent| clock_us.saturating_sub(sent)));
+
         let waited = batch.waited_ms.into_iter().map(|ms| Duration::from_millis(u64::from(ms)));
         let waited = waited.chain(iter::repeat(Duration::ZERO));
         let mut items = (batch.first..).zip(batch.items).zip(waited);
@@ -122,9 +124,11 @@ impl IncomingStreams {
             if place.restart_requested || number > place.next || place.responses.len() >= STREAM_RESPONSES_MAX {
                 return false;
             }
+
             if number < place.next {
                 return true;
             }
+
             match self.handler.handle_item(from, item, waited, in_flight) {
                 ItemOutcome::Accepted => place.next += 1,
                 ItemOutcome::Throttled(wait) => {
@@ -140,8 +144,10 @@ impl IncomingStreams {
                 }
                 ItemOutcome::Restart => place.restart_requested = true,
             }
+
             true
         });
+
         Ok(encode(&place.ack(slow, clock_us)))
     }
 }
@@ -167,9 +173,11 @@ mod tests {
                 self.0.lock().push(format!("{waited:?}").into());
                 return ItemOutcome::Accepted;
             }
+
             if item == "never" {
                 return ItemOutcome::Restart;
             }
+
             self.0.lock().push(item.clone());
             match &item {
                 item if item == "slow" => ItemOutcome::Throttled(Duration::from_millis(70)),
@@ -242,18 +250,23 @@ mod tests {
                 StreamBatch { stream, first: 1, items, settled: 1, after: Some(after), ..StreamBatch::default() },
             )
         };
+
         let unknown = begin(7, 0, &["a"]);
         assert!(unknown.start_over && unknown.next == 0 && unknown.stream != 0, "{unknown:?}");
+
         let begun = begin(8, unknown.stream, &["a", "never"]);
         assert_eq!((begun.next, begun.start_over, begun.stream), (2, true, 8));
         assert_eq!(begin(9, 8, &["opening", "b"]).next, 3);
+
         // What set out before comes now, on a longer way.
         for (stream, after) in [(7, 0), (8, unknown.stream)] {
             let late = begin(stream, after, &["a", "never"]);
             assert_eq!((late.next, late.start_over, late.stream), (0, true, 9));
         }
+
         assert_eq!(begin(9, 8, &["opening", "b", "c"]).next, 4);
         assert_eq!(*notes.0.lock(), ["a", "opening", "b", "c"]);
+
         let restarted = IncomingStreams::new(Arc::new(Notes::default()));
         let late = StreamBatch {
             stream: 9,
@@ -263,6 +276,7 @@ mod tests {
             after: Some(unknown.stream),
             ..StreamBatch::default()
         };
+
         let ack = StreamAck::decode(restarted.handle_batch(PEER, late.encode_to_vec().into()).unwrap()).unwrap();
         assert!(ack.start_over && ack.stream != unknown.stream, "a process that started since is another one: {ack:?}");
     }
@@ -278,6 +292,7 @@ mod tests {
             );
             ack.answers.into_iter().map(|one| (one.number, one.answer)).collect::<Vec<_>>()
         };
+
         let said = |number, text: &'static str| (number, Bytes::from_static(text.as_bytes()));
         assert_eq!(batch(1, 1, &["a", "?b"]), [said(2, "?b")]);
         assert_eq!(batch(3, 1, &["?c"]), [said(2, "?b"), said(3, "?c")], "the first acknowledgement may be lost");
@@ -311,8 +326,10 @@ mod tests {
             after: None,
             ..StreamBatch::default()
         };
+
         let ack = acknowledged(&streams, batch(1, items(many + 3)));
         assert_eq!(ack.next, many + 1, "the rest is not taken yet");
+
         let ack = acknowledged(&streams, batch(ack.next, items(3)));
         assert_eq!((ack.next, ack.answers.len()), (many + 4, 3));
     }

@@ -70,6 +70,7 @@ impl OutgoingStreams {
             }
             stays
         });
+
         for &peer in peers {
             open.entry(peer).or_insert_with(|| {
                 let queue = Arc::new(StreamQueue::new());
@@ -156,17 +157,20 @@ async fn run(
     let mut ways = mesh.next_hops();
     let start_over = || queue.restart(rand::random(), opening.initial_items(peer));
     start_over();
+
     let mut clock = PeerClock::default();
     loop {
         let Ok(way) = ways.wait_for(|ways| ways.contains_key(&peer)).await.map(|ways| ways.get(&peer).copied()) else {
             return;
         };
+
         let changed = async { ways.wait_for(|ways| ways.get(&peer).copied() != way).await.is_ok() };
         let halt = tokio::select! {
             halt = send(&*mesh, peer, &queue, &mut clock) => halt,
             // Calls in flight on the old route may never receive a response.
             exists = changed => if exists { StopReason::Retransmit } else { return },
         };
+
         match halt {
             StopReason::Restart => {
                 // Delay the restart. The receiver may be waiting for state that does not come from this stream, and it
@@ -194,29 +198,35 @@ async fn send(mesh: &dyn StreamTransport, peer: NodeId, queue: &StreamQueue, clo
         {
             let sent_at = Instant::now();
             batch.sent_by_us = clock.upper_bound_us(sent_at);
+
             let payload = Bytes::from(batch.encode_to_vec());
             match mesh.send_batch(peer, payload, STREAM_ACK_TIMEOUT) {
                 Ok(answer) => in_flight.push_back(async move { (behind, sent_at, answer.await) }),
                 Err(_) => return StopReason::Retransmit,
             }
         }
+
         let has_room = in_flight.len() < STREAM_BATCHES_IN_FLIGHT;
         let (behind, sent_at, outcome) = tokio::select! {
             Some(answered) = in_flight.next() => answered,
             () = queue.item_queued.notified(), if has_room => continue,
         };
+
         let ack = match outcome.map(StreamAck::decode) {
             Ok(Ok(ack)) => ack,
             Ok(Err(_)) | Err(_) => return StopReason::Retransmit,
         };
+
         if let Some(clock_us) = ack.clock_us {
             clock.record(sent_at, clock_us, Instant::now());
         }
+
         queue.acknowledge_before(ack.next, ack.answers, &ack.slow);
         if ack.start_over {
             queue.set_peer_stream(ack.stream);
             return StopReason::Restart;
         }
+
         if ack.next < behind {
             return StopReason::Retransmit;
         }

@@ -44,11 +44,14 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         assert_eq!(clock.upper_bound_us(at(0)), None);
+
         clock.record(at(0), 5_000, at(10));
         clock.record(at(100), 900_000, at(1000));
         assert_eq!(clock.upper_bound_us(at(1000)), Some(1_006_000), "a slow batch changes nothing");
+
         clock.record(at(1000), 1_001_000, at(1002));
         assert_eq!(clock.upper_bound_us(at(1002)), Some(1_003_002), "a fast batch tightens the bound");
+
         clock.record(at(2000), 9_000_000, at(2002));
         assert_eq!(clock.upper_bound_us(at(2002)), Some(9_002_002), "the local clock was paused");
     }

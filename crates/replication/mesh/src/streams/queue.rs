@@ -116,6 +116,7 @@ impl StreamQueue {
             .acquire_many_owned(cost_kib(&bytes))
             .await
             .map_err(|_| EnqueueError::NoStream)?;
+
         let (taken, receiver) = oneshot::channel();
         self.enqueue(Item { bytes, submitted_at, receipt: Some(taken), permit: Some(room), can_wait: false })?;
         Ok(PendingReceipt(receiver))
@@ -159,9 +160,11 @@ impl StreamQueue {
         waiting.stream = stream;
         waiting.first = 1;
         waiting.in_flight = 0;
+
         while waiting.items.front().is_some_and(|item| item.permit.is_none()) {
             waiting.items.pop_front(); // an unacknowledged initial item of the previous stream
         }
+
         for bytes in opening.into_iter().rev() {
             waiting.items.push_front(Item {
                 bytes,
@@ -171,6 +174,7 @@ impl StreamQueue {
                 can_wait: false,
             });
         }
+
         waiting.resent_below = waiting.first + waiting.items.len() as u64;
     }
 
@@ -191,18 +195,22 @@ impl StreamQueue {
             bytes += item.bytes.len();
             bytes <= STREAM_BATCH_BYTES || is_first
         };
+
         let count = next.clone().take_while(fits).count();
         if count == 0 {
             return None;
         }
+
         let next = next.take(count);
         let now = Instant::now();
         let waited = |item: &Item| u32::try_from((now - item.submitted_at).as_millis()).unwrap_or(u32::MAX);
         let reports_waits = next.clone().any(|item| !item.can_wait && waited(item) >= REPORTED_WAIT_MS_MIN);
         let waited_ms = if reports_waits { next.clone().map(waited).collect() } else { Vec::new() };
+
         let items: Vec<Bytes> = next.map(|item| item.bytes.clone()).collect();
         let first = waiting.first + waiting.in_flight as u64;
         waiting.in_flight += items.len();
+
         let behind = first + items.len() as u64;
         let settled = waiting.first;
         let after = Some(waiting.peer_stream);
@@ -220,6 +228,7 @@ impl StreamQueue {
             let wait = Duration::from_millis(u64::from(item.wait_ms)).min(STREAM_THROTTLE_MAX);
             (item.number, Instant::now() + wait)
         };
+
         let waits: BTreeMap<u64, Instant> = slow.iter().map(throttle_until).collect();
         let mut answers: BTreeMap<u64, Bytes> = answers.into_iter().map(|one| (one.number, one.answer)).collect();
         let mut waiting = self.state.lock();
@@ -231,6 +240,7 @@ impl StreamQueue {
             let may_be_resent = waiting.first < waiting.resent_below;
             waiting.first += 1;
             waiting.in_flight = waiting.in_flight.saturating_sub(1);
+
             if let Some(taken) = item.receipt {
                 let _ = taken.send(Receipt { response, may_be_resent, throttle_until });
             }
@@ -261,6 +271,7 @@ impl StreamQueue {
             }
             waiting.items.push_back(item);
         }
+
         self.item_queued.notify_one();
         Ok(())
     }
@@ -293,9 +304,11 @@ mod tests {
         let waited = || queue.next_batch().unwrap().0.waited_ms;
         queue.try_push_without_receipt(Bytes::from_static(b"old")).unwrap();
         assert!(waited().is_empty(), "mostly nothing is said");
+
         queue.state.lock().items[0].submitted_at -= Duration::from_secs(60);
         queue.try_push_without_receipt(Bytes::from_static(b"new")).unwrap();
         queue.rewind();
+
         let [old, new] = waited()[..] else { panic!("one for each") };
         assert!(old >= 60_000 && new < 60_000, "it was lost, and goes again: {old} {new}");
     }

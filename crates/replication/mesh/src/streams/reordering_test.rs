@@ -36,9 +36,11 @@ impl StreamItemHandler for Notes {
             *self.openings.lock() += 1;
             return ItemOutcome::Accepted;
         }
+
         if *self.lacks.lock() {
             return ItemOutcome::Restart;
         }
+
         let number = u64::from_be_bytes(item[..8].try_into().unwrap());
         self.taken.lock().push(number);
         if number.is_multiple_of(3) { ItemOutcome::Response(item) } else { ItemOutcome::Accepted }
@@ -86,6 +88,7 @@ impl Sender {
         if let Some(wait) = self.waits.iter_mut().find(|wait| wait.0 == call) {
             wait.2 = Some(outcome);
         }
+
         while let Some((_, behind, Some(outcome))) = self.waits.front().cloned() {
             self.waits.pop_front();
             let ack = outcome.map(|bytes| StreamAck::decode(bytes).unwrap());
@@ -98,10 +101,12 @@ impl Sender {
                         self.streams += 1;
                         return self.queue.restart(self.streams, vec![Bytes::from("opening")]);
                     }
+
                     ack.next < behind
                 }
                 Err(()) => true,
             };
+
             if again {
                 self.waits.clear();
                 return self.queue.rewind();
@@ -132,12 +137,14 @@ fn run(seed: u64, restarts: bool) {
     let mut sender = Sender::new();
     let mut ways: Vec<UnderWay> = Vec::new();
     let mut next = 0_u64;
+
     let mut steps = 0;
     let items = 200;
     let mut receivers = 1;
     while sender.queue.len() > 0 || next < items || !ways.is_empty() {
         steps += 1;
         assert!(steps < 200_000, "seed {seed}: it comes to no end, {next} sent, {} wait", sender.queue.len());
+
         match random.random_range(0..20) {
             0..=4 if next < items => {
                 let sent = sender.queue.push(Bytes::from(next.to_be_bytes().to_vec())).now_or_never();
@@ -172,6 +179,7 @@ fn run(seed: u64, restarts: bool) {
             _ => {}
         }
     }
+
     let taken = notes.taken.lock().clone();
     if receivers == 1 {
         assert_eq!(taken, (0..items).collect::<Vec<_>>(), "seed {seed}");
@@ -182,6 +190,7 @@ fn run(seed: u64, restarts: bool) {
         assert_eq!(taken.last(), Some(&(items - 1)), "seed {seed}");
     }
     assert!(*notes.openings.lock() >= 1);
+
     sender.settle(&taken);
 }
 

@@ -145,9 +145,11 @@ impl AsyncRead for AcceptedStream {
             let why = "this node's mesh has shut down or reached its connection limit";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)));
         }
+
         if !this.session.is_accepted() && this.expiry.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the peer did not authenticate in time")));
         }
+
         Pin::new(&mut this.io).poll_read(cx, buf)
     }
 }
@@ -192,6 +194,7 @@ mod tests {
         assert_eq!(session.take_challenge(), None);
         assert_eq!(session.caller(), None);
         assert!(!session.begin_challenge([3; NONCE_BYTES]), "a refused connection gets no second try");
+
         session.accept(Caller::Peer(NodeId(7)));
         assert_eq!(session.caller(), Some(Caller::Peer(NodeId(7))));
         assert!(session.is_accepted());

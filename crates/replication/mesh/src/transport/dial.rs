@@ -91,6 +91,7 @@ pub(crate) async fn dial_as(
         if !matches!(result, Err(DialError::SecretRejected(_))) {
             return result;
         }
+
         if secrets.as_slice().is_empty() {
             *local.secrets_rejected_at.lock() = Some(tokio::time::Instant::now());
             return result;
@@ -118,6 +119,7 @@ async fn dial_with_secret(
             );
             continue;
         }
+
         match connect(local, host, socket).await {
             Ok(channel) => {
                 let Welcome { node, cluster_id, hello, .. } =
@@ -128,6 +130,7 @@ async fn dial_with_secret(
             Err(error) => failure = format!("{socket}: {}", format_error_chain(&error)),
         }
     }
+
     Err(DialError::Unreachable(failure))
 }
 
@@ -143,9 +146,11 @@ async fn connect(local: &LocalNode, host: &str, socket: SocketAddr) -> Result<Ch
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
+
     if let Some(files) = tls {
         endpoint = endpoint.tls_config(tls::client(&files, host).timeout(HANDSHAKE_TIMEOUT))?;
     }
+
     endpoint.connect().await
 }
 
@@ -160,14 +165,17 @@ async fn handshake(
     let mut client = MeshClient::new(channel)
         .max_decoding_message_size(HELLO_REPLY_BYTES_MAX)
         .max_encoding_message_size(HELLO_REQUEST_BYTES_MAX);
+
     let opening = HelloRequest { version: PROTOCOL_VERSION, claim: None };
     let reply = client.hello(opening).await.map_err(to_dial_error)?.into_inner();
     let Some(hello_reply::Step::Challenge(challenge)) = reply.step else {
         return Err(DialError::Unreachable("the peer did not send a handshake challenge".to_owned()));
     };
+
     if challenge.len() != secret::NONCE_BYTES {
         return Err(DialError::Unreachable("the peer's challenge has an invalid size".to_owned()));
     }
+
     let mut claim = Claim {
         cluster_name: local.cluster_name.clone(),
         cluster_id: identity.map(|i| i.cluster_id.clone()).unwrap_or_default(),
@@ -176,14 +184,17 @@ async fn handshake(
         nonce: Bytes::copy_from_slice(&secret::nonce()),
         proof: Bytes::new(),
     };
+
     if let Some(secret) = secret {
         claim.proof = Bytes::from(secret.prove_claim(&claim, &challenge));
     }
+
     let answer = HelloRequest { version: PROTOCOL_VERSION, claim: Some(claim.clone()) };
     let HelloReply { step } = client.hello(answer).await.map_err(to_dial_error)?.into_inner();
     let Some(hello_reply::Step::Welcome(welcome)) = step else {
         return Err(DialError::Unreachable("the peer did not complete the handshake".to_owned()));
     };
+
     verify_welcome(local, secret, &claim, &challenge, &welcome)?;
     Ok(welcome)
 }
@@ -204,9 +215,11 @@ fn verify_welcome(
         local.metrics.rejected.increment(1);
         return Err(DialError::Unreachable("the peer has not proved that it knows the cluster secret".to_owned()));
     }
+
     if claim.target != 0 && (welcome.node != claim.target || welcome.cluster_id != claim.cluster_id) {
         return Err(DialError::Unreachable(format!("the peer is node {}, not node {}", welcome.node, claim.target)));
     }
+
     Ok(())
 }
 
@@ -242,6 +255,7 @@ pub(crate) fn format_error_chain(error: &dyn std::error::Error) -> String {
         }
         cause = error.source();
     }
+
     text
 }
 

@@ -45,6 +45,7 @@ impl ConnectionLimiter {
         if let Ok(place) = Arc::clone(&self.permits).try_acquire_owned() {
             return Some(place);
         }
+
         let place = Arc::clone(&self.permits).acquire_owned();
         tokio::pin!(place);
         loop {
@@ -73,12 +74,14 @@ impl ConnectionLimiter {
             if oldest.is_pending() && !stays.is_zero() {
                 return stays;
             }
+
             let asked = unproved.pop_front().filter(PendingConnection::is_pending);
             if let Some(asked) = asked {
                 asked.evict.cancel();
                 break;
             }
         }
+
         EVICTION_GRACE_PERIOD
     }
 }
@@ -99,22 +102,28 @@ mod tests {
             room.register(&session, leave.clone());
             inside.push((place, session, leave));
         }
+
         inside[0].1.accept(crate::transport::connection::Caller::Guest);
+
         let asked = |inside: &[(_, _, CancellationToken)]| -> Vec<bool> {
             inside.iter().map(|(.., leave)| leave.is_cancelled()).collect()
         };
         let began = Instant::now();
         let next = room.acquire();
         tokio::pin!(next);
+
         let soon = tokio::time::timeout(EVICTION_GRACE_PERIOD / 2, &mut next).await;
         assert!(soon.is_err() && asked(&inside) == [false; 3], "each has its time");
+
         let (_, _, leave) = &inside[1];
         tokio::select! {
             _ = &mut next => panic!("nobody has left"),
             () = leave.cancelled() => {}
         }
+
         assert_eq!(asked(&inside), [false, true, false]);
         assert!(began.elapsed() >= EVICTION_GRACE_PERIOD);
+
         inside.remove(1);
         assert!(next.await.is_some());
         assert_eq!(asked(&inside), [false, false], "one place was enough");

@@ -17,12 +17,16 @@ async fn a_call_returns_the_handler_response() {
     let (first, second) = pair(|_| {}).await;
     assert_eq!(first.echo(2, "hello").await, Ok(Bytes::from_static(b"hello")));
     assert_eq!(first.echo(2, "").await, Ok(Bytes::new()));
+
     let facts = first.mesh.call(SECOND_NODE, FACTS, 9, 4, Bytes::new(), Duration::from_millis(1234)).await;
     assert_eq!(facts, Ok(Bytes::from_static(b"from 1 kind 7 group 9 1234 ms")));
+
     let refusal = first.mesh.call(SECOND_NODE, REFUSE, 0, 0, Bytes::from_static(b"not today"), WITHIN).await;
     assert_eq!(refusal, Err(CallError::Refused("not today".to_owned())));
+
     // The other direction has a link of its own.
     assert!(matches!(second.echo(1, "x").await, Err(CallError::Unreachable(_))));
+
     second.link(1, first.address()).await;
     assert_eq!(second.echo(1, "back").await, Ok(Bytes::from_static(b"back")));
 }
@@ -60,6 +64,7 @@ async fn payloads_of_the_largest_size_pass_and_larger_ones_are_refused_unsent() 
 async fn calls_of_one_lane_are_handled_in_the_order_sent_under_load() {
     const CALLS: u64 = 5000;
     const LANES: u32 = 4;
+
     let (first, second) = pair(|_| {}).await;
     let mut answers = VecDeque::new();
     for number in 0..CALLS {
@@ -69,18 +74,22 @@ async fn calls_of_one_lane_are_handled_in_the_order_sent_under_load() {
             // Others without order in between.
             answers.push_back(first.mesh.begin_call(SECOND_NODE, ECHO, 0, 0, Bytes::new(), WITHIN).unwrap());
         }
+
         while answers.len() > 4000 {
             answers.pop_front().unwrap().wait().await.unwrap();
         }
     }
+
     for answer in answers {
         answer.wait().await.unwrap();
     }
+
     let mut by_lane: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
     for (lane, payload) in second.script.noted.lock().unwrap().iter() {
         by_lane.entry(*lane).or_default().push(u64::from_be_bytes(payload.as_ref().try_into().unwrap()));
     }
     assert_eq!(by_lane.len(), LANES as usize);
+
     for (lane, numbers) in by_lane {
         assert!(numbers.iter().copied().eq(0..CALLS), "lane {lane} came out of order");
     }
@@ -92,11 +101,13 @@ async fn a_blocked_lane_stops_no_other_lane_and_no_call_without_one() {
     let blocked: Vec<_> =
         (0..2000).map(|_| first.mesh.begin_call(SECOND_NODE, GATE, 0, 1, Bytes::new(), WITHIN).unwrap()).collect();
     second.holds(1).await;
+
     for lane in [0, 2, 3] {
         let answer = within(first.mesh.call(SECOND_NODE, ECHO, 0, lane, Bytes::from_static(b"x"), WITHIN)).await;
         assert_eq!(answer, Ok(Bytes::from_static(b"x")), "lane {lane}");
     }
     assert_eq!(*second.script.held.lock().unwrap(), 1, "a lane handles one call at a time");
+
     second.script.gate.add_permits(2000);
     for answer in blocked {
         answer.wait().await.unwrap();
@@ -110,6 +121,7 @@ async fn calls_without_a_lane_run_side_by_side() {
         (0..100).map(|_| first.mesh.begin_call(SECOND_NODE, GATE, 0, 0, Bytes::new(), WITHIN).unwrap()).collect();
     second.holds(100).await;
     second.script.gate.add_permits(100);
+
     for answer in blocked {
         answer.wait().await.unwrap();
     }
@@ -135,6 +147,7 @@ async fn a_full_queue_fails_fast_and_recovers_after_responses() {
     let blocked: Vec<_> =
         (0..4).map(|_| first.mesh.begin_call(SECOND_NODE, GATE, 0, 0, Bytes::new(), WITHIN).unwrap()).collect();
     assert_eq!(first.echo(2, "one more").await, Err(CallError::Full));
+
     second.script.gate.add_permits(4);
     for answer in blocked {
         answer.wait().await.unwrap();
@@ -164,6 +177,7 @@ async fn many_small_calls_are_each_answered_with_their_own_payload() {
                 assert_eq!(answer.wait().await.unwrap().as_ref(), expected.to_be_bytes());
             }
         }
+
         for (expected, answer) in under_way {
             assert_eq!(answer.wait().await.unwrap().as_ref(), expected.to_be_bytes());
         }

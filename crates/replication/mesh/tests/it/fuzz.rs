@@ -65,12 +65,14 @@ fn message_examples() -> Vec<Vec<u8>> {
     let payload = Bytes::from_static(b"asked");
     let request = Request { kind: 1, group: 2, lane: 3, deadline_ms: 4_000, payload, relayed, ..Request::default() };
     let asked = Frame { call: 7, body: Some(frame::Body::Request(request)) };
+
     let refused = Reply { result: Some(reply::Result::Refused("a sentence".to_owned())) };
     let refused = Frame { call: 8, body: Some(frame::Body::Reply(refused)) };
     let item = StreamItem {
         item: Some(stream_item::Item::Message(Bytes::from_static(b"\x01message"))),
         ..StreamItem::default()
     };
+
     let items = vec![item.encode_to_vec().into()];
     let batch = StreamBatch {
         stream: 9,
@@ -81,6 +83,7 @@ fn message_examples() -> Vec<Vec<u8>> {
         waited_ms: vec![70, 0],
         sent_by_us: Some(5),
     };
+
     let claim = Claim { cluster_name: "c".into(), node: 1, target: 2, nonce: vec![7; 32].into(), ..Claim::default() };
     vec![
         FrameBatch { version: 1, frames: vec![asked, refused] }.encode_to_vec(),
@@ -139,10 +142,12 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
     let notes = Arc::new(Notes::default());
     let mut choices = Choices::new(input);
     let streams = IncomingStreams::new(Arc::clone(&notes) as Arc<dyn StreamItemHandler>);
+
     // What it says that it has, before there is a stream.
     let unknown = StreamBatch { stream: u64::MAX, first: 2, ..StreamBatch::default() };
     let ack = streams.handle_batch(PEER, unknown.encode_to_vec().into())?;
     let mut present = StreamAck::decode(ack).map_err(|error| error.to_string())?.stream;
+
     let mut next = 0;
     let mut start_over = false;
     let mut outcomes = Vec::new();
@@ -152,6 +157,7 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
             Some(1) => Some(u64::from(kind) + 1),
             _ => None,
         };
+
         if kind == 4 {
             let damaged = Bytes::copy_from_slice(choices.piece(20).unwrap_or_default());
             if StreamBatch::decode(damaged.clone()).is_err() && streams.handle_batch(PEER, damaged).is_ok() {
@@ -159,6 +165,7 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
             }
             continue;
         }
+
         let stream = u64::from(kind);
         let first = u64::from(first);
         let number = |place: u64| u8::try_from(first + place).unwrap_or(u8::MAX);
@@ -166,6 +173,7 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
         let items = (0..u64::from(count)).map(item).collect();
         let batch = StreamBatch { stream, first, items, settled: first, after, ..StreamBatch::default() };
         notes.0.lock().unwrap().clear();
+
         let answer = streams.handle_batch(PEER, batch.encode_to_vec().into())?;
         let ack = StreamAck::decode(answer).map_err(|error| error.to_string())?;
         let mut taken = std::mem::take(&mut *notes.0.lock().unwrap());
@@ -180,6 +188,7 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
                 next = 1;
                 start_over = false;
             }
+
             for place in first..first + u64::from(count) {
                 match place {
                     place if start_over || place != next => {}
@@ -190,15 +199,19 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
                     }
                 }
             }
+
             expected.1 = StreamAck { next, start_over, stream, clock_us: ack.clock_us, ..StreamAck::default() };
         }
+
         if (&taken, &ack) != (&expected.0, &expected.1) {
             return Err(format!(
                 "stream {stream} from {first}, {count} items: {taken:?} {ack:?}, expected {expected:?}"
             ));
         }
+
         outcomes.push((taken.len(), ack.start_over));
     }
+
     outcomes.truncate(6);
     Ok(shape(outcomes))
 }

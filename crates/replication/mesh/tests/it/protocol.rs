@@ -67,11 +67,13 @@ async fn converse(client: &mut Client, batches: Vec<FrameBatch>) -> (Vec<Frame>,
     for batch in batches {
         sender.send(batch).await.unwrap();
     }
+
     let stream = futures_util::stream::unfold(queue, |mut queue| async { queue.recv().await.map(|b| (b, queue)) });
     let mut answers = match client.link(stream).await {
         Ok(answers) => answers.into_inner(),
         Err(status) => return (Vec::new(), Some(status)),
     };
+
     let mut frames = Vec::new();
     loop {
         match within(answers.message()).await {
@@ -79,6 +81,7 @@ async fn converse(client: &mut Client, batches: Vec<FrameBatch>) -> (Vec<Frame>,
             Ok(None) => return (frames, None),
             Err(status) => return (frames, Some(status)),
         }
+
         if frames.len() == 1 {
             drop(sender);
             return (frames, None);
@@ -92,10 +95,13 @@ async fn an_unknown_version_is_rejected_with_a_message() {
     let refusal = client(&node).await.hello(HelloRequest { version: 99, claim: None }).await.unwrap_err();
     assert_eq!(refusal.code(), Code::FailedPrecondition);
     assert!(refusal.message().contains("version 99") && refusal.message().contains("version 1"), "{refusal}");
+
     let (frames, end) = converse(&mut peer_client(&node).await, vec![batch(99, vec![request(1, "x")])]).await;
     assert!(frames.is_empty());
+
     let end = end.unwrap();
     assert!(end.message().contains("version 99"), "{end}");
+
     // With the right one the same frames are answered.
     let (frames, _) = converse(&mut peer_client(&node).await, vec![batch(1, vec![request(5, "x")])]).await;
     let answer = Reply { result: Some(reply::Result::Payload(Bytes::from_static(b"x"))) };
@@ -111,6 +117,7 @@ async fn calls_are_relayed_only_between_members_and_for_one_hop() {
         let relayed = Some(RelayedCall { node: to, kind: inner, lane: 0 });
         Request { kind: kind.number(), group: 9, deadline_ms: 5000, relayed, ..Request::default() }
     };
+
     let ask = async |request: Request| {
         let frame = Frame { call: 5, body: Some(frame::Body::Request(request)) };
         let (mut frames, _) = converse(&mut peer_client(&node).await, vec![batch(1, vec![frame])]).await;
@@ -119,18 +126,22 @@ async fn calls_are_relayed_only_between_members_and_for_one_hop() {
             other => panic!("no answer but {other:?}"),
         }
     };
+
     let not_passed_on = |result: reply::Result, why: &str| match result {
         reply::Result::NotPassedOn(sentence) => assert!(sentence.contains(why), "{sentence}"),
         other => panic!("{other:?}"),
     };
     not_passed_on(ask(envelope(Kind::Relay, 3, ECHO)).await, "not a known member");
     node.mesh.set_peers(members(&[3, 7]));
+
     for kind in [Kind::Relay, Kind::Relayed, Kind::Reach] {
         not_passed_on(ask(envelope(Kind::Relay, 3, kind.number())).await, "envelope");
     }
+
     not_passed_on(ask(Request { relayed: None, ..envelope(Kind::Relay, 3, ECHO) }).await, "envelope");
     not_passed_on(ask(envelope(Kind::Relay, 99, ECHO)).await, "not a peer");
     not_passed_on(ask(envelope(Kind::Relay, 7, ECHO)).await, "not a peer");
+
     // Why there is no link depends on how far the dialling has come.
     not_passed_on(ask(envelope(Kind::Relay, 3, ECHO)).await, "");
 
@@ -151,9 +162,11 @@ async fn a_link_or_snapshot_before_the_proof_is_refused() {
     let mut fresh = client(&node).await;
     let mut challenged = client(&node).await;
     hello(&mut challenged, None).await.unwrap();
+
     let mut asker = client(&node).await;
     hello(&mut asker, None).await.unwrap();
     hello(&mut asker, Some(claim(7, 0))).await.unwrap();
+
     for client in [&mut fresh, &mut challenged, &mut asker] {
         let (frames, end) = converse(client, vec![batch(1, vec![request(1, "x")])]).await;
         assert!(frames.is_empty());
@@ -169,15 +182,19 @@ async fn a_caller_without_the_secret_learns_nothing_but_the_challenge() {
         c.secret = Some("one".to_owned());
         c.cluster_name = "a-name-to-guard".to_owned();
     });
+
     for proof in [Bytes::new(), Bytes::from(vec![0; 32]), Bytes::from(vec![0; 31])] {
         let mut client = client(&node).await;
         let hello_reply::Step::Challenge(challenge) = hello(&mut client, None).await.unwrap() else { panic!() };
         assert_eq!(challenge.len(), 32);
+
         let refusal = hello(&mut client, Some(Claim { proof, ..claim(7, 0) })).await.unwrap_err();
         assert_eq!(refusal.code(), Code::Unauthenticated);
+
         for known in ["a-name-to-guard", "c1", "the hello"] {
             assert!(!refusal.message().contains(known), "{refusal}");
         }
+
         // There is no second try on a connection.
         assert!(hello(&mut client, Some(claim(7, 0))).await.is_err());
         assert!(hello(&mut client, None).await.is_err());
@@ -205,10 +222,12 @@ impl MeshService for Impostor {
                     hello: Bytes::from_static(b"false"),
                     proof: claim.proof.clone(),
                 };
+
                 self.claims.lock().unwrap().push(claim);
                 hello_reply::Step::Welcome(welcome)
             }
         };
+
         Ok(Response::new(HelloReply { step: Some(step) }))
     }
 
@@ -244,14 +263,17 @@ async fn a_callee_without_the_secret_is_rejected_and_gains_no_reusable_proof() {
         let socket = listener.accept().await.map(|(socket, _)| socket);
         Some((socket, listener))
     });
+
     let mut tasks = tokio::task::JoinSet::new();
     let service = MeshServer::from_arc(Arc::clone(&impostor));
     tasks.spawn(tonic::transport::Server::builder().serve_with_incoming(service, Box::pin(incoming)));
+
     let secret = |c: &mut rollcall_mesh::MeshConfig| c.secret = Some("one".to_owned());
     let first = Node::identified(1, secret);
     let hello_of_impostor = first.mesh.hello(&address, WITHIN).await;
     let words = "has not proved that it knows the cluster secret";
     assert!(matches!(&hello_of_impostor, Err(CallError::Unreachable(why)) if why.contains(words)));
+
     // What it has heard opens no door: elsewhere the challenge is another one.
     let heard = impostor.claims.lock().unwrap()[0].clone();
     let second = Node::identified(2, secret);
@@ -265,6 +287,7 @@ async fn invalid_frames_close_only_their_link() {
     let node = Node::identified(2, |_| {});
     let first = Node::identified(1, |_| {});
     first.link(2, node.address()).await;
+
     let answer = Frame { call: 1, body: Some(frame::Body::Reply(Reply { result: None })) };
     for frame in [answer, Frame { call: 1, body: None }] {
         let (frames, end) = converse(&mut peer_client(&node).await, vec![batch(1, vec![frame])]).await;
@@ -279,9 +302,11 @@ async fn oversized_and_garbage_input_before_authentication_is_harmless() {
     let node = Node::identified(2, |_| {});
     let first = Node::identified(1, |_| {});
     first.link(2, node.address()).await;
+
     let large = Claim { nonce: Bytes::from(vec![0; 100_000]), ..claim(7, 2) };
     let refusal = hello(&mut client(&node).await, Some(large)).await.unwrap_err();
     assert_eq!(refusal.code(), Code::OutOfRange);
+
     for long in [
         Claim { cluster_name: "n".repeat(5000), ..claim(7, 2) },
         Claim { cluster_id: "n".repeat(5000), ..claim(7, 2) },
@@ -291,11 +316,13 @@ async fn oversized_and_garbage_input_before_authentication_is_harmless() {
         hello(&mut client, None).await.unwrap();
         assert_eq!(hello(&mut client, Some(long)).await.unwrap_err().code(), Code::InvalidArgument);
     }
+
     for start in [&b""[..], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"GET / HTTP/1.1\r\n\r\n"] {
         let mut socket = TcpStream::connect(node.mesh.local_addr()).await.unwrap();
         let mut bytes = start.to_vec();
         bytes.resize(start.len() + 20_000, 0);
         StdRng::seed_from_u64(1).fill_bytes(&mut bytes[start.len()..]);
+
         // The node may hang up before all is written.
         let _ = socket.write_all(&bytes).await;
         let mut rest = Vec::new();
@@ -321,6 +348,7 @@ async fn snapshots_that_do_not_match_their_header_are_rejected() {
     let head = |version: u32, data_bytes: u64| SnapshotChunk {
         part: Some(snapshot_chunk::Part::Head(SnapshotHead { version, group: 0, head: Bytes::new(), data_bytes })),
     };
+
     let data = |bytes: usize| SnapshotChunk { part: Some(snapshot_chunk::Part::Data(Bytes::from(vec![0; bytes]))) };
     let large = SNAPSHOT_CHUNK_BYTES_MAX + 1;
     let wrong = [
@@ -333,11 +361,13 @@ async fn snapshots_that_do_not_match_their_header_are_rejected() {
         vec![head(1, large as u64), data(large)],
         vec![SnapshotChunk { part: None }],
     ];
+
     for chunks in wrong {
         let mut client = peer_client(&node).await;
         let refusal = client.install_snapshot(futures_util::stream::iter(chunks.clone())).await;
         assert_eq!(refusal.unwrap_err().code(), Code::InvalidArgument, "{} chunks", chunks.len());
     }
+
     for (head, words) in [(head(1, 1 << 40), "exceeds this node's limit"), (head(99, 0), "version 99")] {
         let mut client = peer_client(&node).await;
         let reply = client.install_snapshot(futures_util::stream::iter([head])).await.unwrap().into_inner();

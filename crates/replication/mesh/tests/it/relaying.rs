@@ -29,14 +29,17 @@ impl Net {
                 peers.insert(NodeId(to), wire.address.to_string());
                 wires.insert((from, to), wire);
             }
+
             node.mesh.set_peers(peers);
         }
+
         let net = Net { nodes, wires };
         for from in 1..=count {
             for to in (1..=count).filter(|to| *to != from) {
                 net.node(from).linked(to).await;
             }
         }
+
         net
     }
 
@@ -103,17 +106,22 @@ async fn the_lowest_relay_is_chosen_with_failover_to_the_next() {
     let mut net = Net::of(4).await;
     net.set([1, 2], Mode::Cut);
     net.relayed(1, 2, 3).await;
+
     // A node in the middle that breaks leaves calls under way without an answer: they may have been handled.
     let waiting = net.node(1).mesh.begin_call(NodeId(2), NEVER, 0, 0, Bytes::new(), MINUTE).unwrap();
     net.node(2).holds(1).await;
     net.set([2, 3], Mode::Cut);
+
     let outcome = within(waiting.wait()).await;
     assert!(matches!(outcome, Err(CallError::Unknown(_))), "{outcome:?}");
+
     net.relayed(1, 2, 4).await;
     assert_eq!(net.node(1).echo(2, "there").await, Ok(Bytes::from("there")));
+
     let fourth = net.nodes.remove(3);
     fourth.mesh.shutdown().await;
     net.direct(1).await;
+
     let nobody = net.node(1).echo(2, "x").await;
     assert!(matches!(nobody, Err(CallError::Unreachable(_))), "{nobody:?}");
 }
@@ -121,26 +129,32 @@ async fn the_lowest_relay_is_chosen_with_failover_to_the_next() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_call_is_relayed_to_an_unreachable_node_or_over_two_relays() {
     let mut net = Net::of(5).await;
+
     // Between 1 and 4 there is only the way over 3 and 5; 2 is dead.
     for pair in [[1, 4], [1, 5], [3, 4]] {
         net.set(pair, Mode::Cut);
     }
+
     let dead = net.nodes.remove(1);
     dead.mesh.shutdown().await;
     drop(dead);
     let first = &net.nodes[0];
+
     // When this one is relayed to, the choice for the others was made as well.
     until(|| first.mesh.relayed() == BTreeMap::from([(NodeId(5), NodeId(3))])).await;
     until(|| net.nodes[1].mesh.relayed() == BTreeMap::from([(NodeId(4), NodeId(5))])).await;
+
     // At each change of the ways that there is for a while.
     let mut ways = first.mesh.next_hops_watch();
     let end = Instant::now() + Duration::from_secs(2);
     loop {
         assert_eq!(first.mesh.relayed(), BTreeMap::from([(NodeId(5), NodeId(3))]));
+
         for lost in [2, 4] {
             let outcome = first.mesh.call(NodeId(lost), ECHO, 0, 0, Bytes::new(), WITHIN).await;
             assert!(matches!(outcome, Err(CallError::Unreachable(_))), "{lost}: {outcome:?}");
         }
+
         if timeout_at(end, ways.changed()).await.is_err() {
             return;
         }

@@ -18,6 +18,7 @@ async fn a_snapshot_of_20_mib_arrives_whole_while_calls_go_on() {
     let sum: u64 = data.iter().enumerate().map(|(i, b)| (i as u64).wrapping_mul(u64::from(*b))).sum();
     let expected = format!("from 1 group 3 head 5 {} bytes sum {sum}", data.len());
     let sending = first.mesh.send_snapshot(NodeId(2), 3, Bytes::from_static(b"heads"), data, WITHIN);
+
     let calling = async {
         for _ in 0..100 {
             first.echo(2, "x").await.unwrap();
@@ -82,6 +83,7 @@ async fn an_installation_that_keeps_its_thread_busy_holds_up_no_connection() {
     let second = second(Arc::clone(&busy));
     let first = Node::identified(1, |_| {});
     first.link(2, second.local_addr().to_string()).await;
+
     let sending = first.mesh.send_snapshot(NodeId(2), 0, Bytes::new(), vec![1; 10], WITHIN);
     let calling = async {
         busy.begun.acquire().await.unwrap().forget();

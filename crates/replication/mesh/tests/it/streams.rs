@@ -40,6 +40,7 @@ impl StreamItemHandler for Notes {
         let asks = self.slow.lock().unwrap().get(&item).copied();
         self.taken.lock().unwrap().push(item);
         self.count.fetch_add(1, Ordering::SeqCst);
+
         match asks {
             Some(wait) => ItemOutcome::Throttled(wait),
             None if answer.is_empty() => ItemOutcome::Accepted,
@@ -121,8 +122,10 @@ async fn pair() -> Pair {
     let (far, answers) = mesh(2);
     let notes = Arc::new(Notes::default());
     answers.begin(&notes);
+
     let wire = Wire::to(far.local_addr()).await;
     near.set_peers(BTreeMap::from([(PEER, wire.address.to_string())]));
+
     let streams = Arc::new(OutgoingStreams::new(near.clone(), Arc::new(Opens)));
     streams.set_peers(&BTreeSet::from([PEER]));
     Pair { streams, notes, answers, wire, _meshes: [near, far] }
@@ -137,6 +140,7 @@ pub(crate) fn item(number: u64) -> Bytes {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeated_link_failures_cause_no_loss_or_duplicates() {
     const ITEMS: u64 = 30_000;
+
     let pair = pair().await;
     let streams = pair.streams.clone();
     let mut sending = JoinSet::new();
@@ -148,17 +152,21 @@ async fn repeated_link_failures_cause_no_loss_or_duplicates() {
                 tokio::task::yield_now().await;
             }
         }
+
         sent
     });
+
     for cut in 1..=5_usize {
         until(|| pair.notes.count.load(Ordering::SeqCst) >= cut * 3000).await;
         pair.wire.set(Mode::Cut);
         tokio::time::sleep(Duration::from_millis(20)).await;
         pair.wire.set(Mode::Pass);
     }
+
     for (number, sent) in (0..).zip(within(sending.join_next()).await.unwrap().unwrap()) {
         assert_eq!(within(sent.wait_for_response()).await, Some(said(&item(number))), "{number}");
     }
+
     assert_eq!(pair.notes.numbers(), (0..ITEMS).collect::<Vec<_>>());
     assert_eq!(pair.notes.openings(), 1, "it was one stream all the time");
     assert_eq!(pair.streams.backlog(PEER), 0);
@@ -168,11 +176,14 @@ async fn repeated_link_failures_cause_no_loss_or_duplicates() {
 async fn a_restarted_receiver_gets_the_stream_opening_first() {
     let pair = pair().await;
     assert!(within(pair.streams.send(PEER, item(0)).await.unwrap().wait_for_ack()).await);
+
     let fresh = Arc::new(Notes::default());
     pair.answers.begin(&fresh);
+
     for number in 1..10 {
         assert!(within(pair.streams.send(PEER, item(number)).await.unwrap().wait_for_ack()).await);
     }
+
     assert_eq!(fresh.taken.lock().unwrap()[0], "opening");
     assert_eq!(fresh.openings(), 1);
     assert_eq!(fresh.numbers(), (1..10).collect::<Vec<_>>());
@@ -182,31 +193,38 @@ async fn a_restarted_receiver_gets_the_stream_opening_first() {
 async fn a_stalled_peer_blocks_senders_until_its_stream_ends() {
     let pair = pair().await;
     pair.wire.set(Mode::Stall);
+
     let large = Bytes::from(vec![0; 1024 * 1024]);
     let mut sent = vec![];
     while let Ok(one) = pair.streams.try_send(PEER, large.clone()) {
         sent.push(one);
     }
+
     assert_eq!(sent.len(), 64, "64 MiB");
     assert_eq!(pair.streams.try_send_without_receipt(PEER, item(0)).err(), Some(EnqueueError::Full));
+
     let waiting = pair.streams.send(PEER, item(1));
     tokio::pin!(waiting);
     assert!(futures_util::poll!(&mut waiting).is_pending(), "the sender waits");
+
     pair.streams.set_peers(&BTreeSet::new());
     assert_eq!(within(waiting).await.err(), Some(EnqueueError::NoStream));
     assert!(!within(sent.pop().unwrap().wait_for_ack()).await);
     assert_eq!(pair.streams.try_send_without_receipt(PEER, item(0)).err(), Some(EnqueueError::NoStream));
+
     within(pair.streams.shutdown()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_items_arrive_in_order_however_fast_they_are_sent() {
     const ITEMS: u64 = 200_000;
+
     let pair = pair().await;
     let mut last = None;
     for number in 0..ITEMS {
         last = Some(pair.streams.send(PEER, item(number)).await.unwrap());
     }
+
     assert!(within(last.unwrap().wait_for_ack()).await);
     assert_eq!(pair.notes.numbers(), (0..ITEMS).collect::<Vec<_>>());
 }
@@ -214,21 +232,27 @@ async fn many_items_arrive_in_order_however_fast_they_are_sent() {
 #[tokio::test]
 async fn items_for_a_slow_consumer_are_acknowledged_late_without_blocking_others() {
     const ASKED: Duration = Duration::from_millis(200);
+
     let pair = pair().await;
     *pair.notes.slow.lock().unwrap() = BTreeMap::from([(item(1), ASKED), (item(2), Duration::MAX)]);
+
     let begun = Instant::now();
     let mut sent = vec![];
     for number in 0..4 {
         sent.push(pair.streams.send(PEER, item(number)).await.unwrap());
     }
+
     let mut sent = sent.into_iter();
     let [first, slow, slowest, behind] = std::array::from_fn(|_| sent.next().unwrap());
     assert!(within(first.wait_for_ack()).await && within(behind.wait_for_ack()).await);
+
     let others = begun.elapsed();
     assert_eq!(pair.streams.backlog(PEER), 0, "their room is free");
+
     let mut slow = std::pin::pin!(slow.wait_for_ack());
     assert!(outcome_now(slow.as_mut()).is_none(), "it is waited for, {others:?} after it was sent");
     assert!(within(slow).await && begun.elapsed() >= ASKED);
+
     let asked = begun.elapsed();
     assert!(within(slowest.wait_for_ack()).await && begun.elapsed() >= Duration::from_millis(500));
     assert!(begun.elapsed() - asked < WITHIN / 2, "no peer can ask for more than the bound");

@@ -40,6 +40,7 @@ impl Wire {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let mode = watch::Sender::new(Mode::Pass);
         let mut tasks = JoinSet::new();
+
         let kept = Arc::clone(&seen);
         let changes = mode.subscribe();
         tasks.spawn(async move {
@@ -50,14 +51,17 @@ impl Wire {
                     continue;
                 }
                 let Ok(far) = TcpStream::connect(target).await else { continue };
+
                 near.set_nodelay(true).unwrap();
                 far.set_nodelay(true).unwrap();
+
                 let (near_in, near_out) = near.into_split();
                 let (far_in, far_out) = far.into_split();
                 pumps.spawn(pump(near_in, far_out, Arc::clone(&kept), changes.clone()));
                 pumps.spawn(pump(far_in, near_out, Arc::clone(&kept), changes.clone()));
             }
         });
+
         Wire { address, seen, mode, _tasks: tasks }
     }
 
@@ -87,12 +91,14 @@ async fn pump(
         if count == 0 {
             return;
         }
+
         let Ok(now) = mode.wait_for(|m| *m != Mode::Stall).await.map(|m| *m) else { return };
         match now {
             Mode::Cut => return,
             Mode::Spoil => random.fill_bytes(&mut buffer[..count]),
             Mode::Pass | Mode::Stall => {}
         }
+
         seen.lock().unwrap().extend_from_slice(&buffer[..count]);
         if to.write_all(&buffer[..count]).await.is_err() {
             return;

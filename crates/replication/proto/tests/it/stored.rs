@@ -82,6 +82,7 @@ fn kinds() -> Vec<Kind> {
             | Kind::RuleCounts => {}
         }
     }
+
     all
 }
 
@@ -107,10 +108,13 @@ fn version_1_frame_encoding_is_stable() {
                 traceparent: String::new(),
                 one_way: false,
             };
+
             (what.clone(), frame(frame::Body::Request(request)))
         };
+
         of_these.map(call).collect()
     };
+
     // One file for the kinds that came together.
     for (file, numbers) in [
         ("frame-request", 1..=14),
@@ -127,6 +131,7 @@ fn version_1_frame_encoding_is_stable() {
         let calls: Vec<_> = calls.iter().map(|(what, frame)| (what.as_str(), frame.clone())).collect();
         hold(file, &calls);
     }
+
     let reply = |result| frame(frame::Body::Reply(Reply { result: Some(result) }));
     hold(
         "frame-reply",
@@ -152,6 +157,7 @@ fn version_1_relay_encoding_is_stable() {
         let relayed = Some(relayed);
         Request { kind: kind.number(), group, deadline_ms: 5000, payload, relayed, ..Request::default() }
     };
+
     hold(
         "relayed-call",
         &[
@@ -159,6 +165,7 @@ fn version_1_relay_encoding_is_stable() {
             ("behind it, of node 1", envelope(Kind::Relayed, 1)),
         ],
     );
+
     let reply = |result| Reply { result: Some(result) };
     hold(
         "relayed-reply",
@@ -167,6 +174,7 @@ fn version_1_relay_encoding_is_stable() {
             ("no answer came", reply(reply::Result::Unanswered(sentence()))),
         ],
     );
+
     hold("reach-reply", &[("nobody", ReachReply::default()), ("two nodes", ReachReply { nodes: vec![1, 300] })]);
 }
 
@@ -180,6 +188,7 @@ fn version_1_handshake_encoding_is_stable() {
         nonce: Bytes::from_static(&[7; 32]),
         proof: Bytes::from_static(&[8; 32]),
     };
+
     hold(
         "hello-request",
         &[
@@ -187,12 +196,14 @@ fn version_1_handshake_encoding_is_stable() {
             ("the caller proves itself", HelloRequest { version: 1, claim: Some(claim) }),
         ],
     );
+
     let welcome = Welcome {
         node: 300,
         cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
         hello: blob("hello"),
         proof: Bytes::from_static(&[9; 32]),
     };
+
     let challenge = hello_reply::Step::Challenge(Bytes::from_static(&[7; 32]));
     hold(
         "hello-reply",
@@ -201,6 +212,7 @@ fn version_1_handshake_encoding_is_stable() {
             ("the callee proves itself", HelloReply { step: Some(hello_reply::Step::Welcome(welcome)) }),
         ],
     );
+
     hold("join-request", &[("a node asks for membership", JoinRequest { request: blob("hello") })]);
     hold(
         "join-reply",
@@ -221,6 +233,7 @@ fn version_1_snapshot_transfer_encoding_is_stable() {
             ("data", SnapshotChunk { part: Some(snapshot_chunk::Part::Data(blob("data"))) }),
         ],
     );
+
     hold(
         "snapshot-reply",
         &[
@@ -235,6 +248,7 @@ fn version_1_heartbeat_encoding_is_stable() {
     let request =
         HeartbeatRequest { node: 300, incarnation: 7, sequence: 70_000, saved_term: 12, ..HeartbeatRequest::default() };
     hold("heartbeat-request", &[("a node renews its lease", request)]);
+
     let reply = |answer| HeartbeatReply { answer: Some(answer), ..HeartbeatReply::default() };
     hold(
         "heartbeat-reply",
@@ -258,15 +272,18 @@ fn heartbeat_quota_encoding_is_stable() {
         quota,
         ..HeartbeatRequest::default()
     };
+
     hold(
         "heartbeat-request-quota",
         &[("a node with a grant", request(quota(300, 70_000))), ("one without", request(quota(0, 0)))],
     );
+
     let grant = |per_second| HeartbeatReply {
         answer: Some(heartbeat_reply::Answer::Acknowledged(true)),
         grant: Some(QuotaGrant { per_second, parts: Vec::new() }),
         ..HeartbeatReply::default()
     };
+
     let parts =
         vec![QuotaPart { node: 300, granted: 300, demand: 70_000 }, QuotaPart { node: 1, granted: 10, demand: 0 }];
     let told = HeartbeatReply { grant: Some(QuotaGrant { per_second: 300, parts }), ..grant(0) };
@@ -280,6 +297,7 @@ fn heartbeat_rate_encoding_is_stable() {
     let rates = vec![said(300, 70_000), said(0, 0), said(1, 0), said(0, 2)];
     let request = HeartbeatRequest { node: 300, sequence: 70_000, rates, ..HeartbeatRequest::default() };
     hold("heartbeat-request-rates", &[("a node with limits of two rates", request)]);
+
     let granted = |limit, per_second| RateGrant { limit, per_second, parts: Vec::new() };
     let rates = vec![granted(70_000, 300), granted(0, 0), granted(300, 0), granted(0, 0)];
     let answer = Some(heartbeat_reply::Answer::Acknowledged(true));
@@ -295,6 +313,7 @@ fn heartbeat_level_grant_encoding_is_stable() {
     let level_uses = vec![said(70_000, 300, 2), said(0, 0, 0)];
     let request = HeartbeatRequest { node: 300, sequence: 70_000, level_uses, ..HeartbeatRequest::default() };
     hold("heartbeat-request-level-uses", &[("a node with a limit of connections", request)]);
+
     let parts = vec![QuotaPart { node: 300, granted: 300, demand: 7 }];
     let level_grants = vec![LevelGrant { limit: 70_000, at_most: 300, parts }, LevelGrant::default()];
     let answer = Some(heartbeat_reply::Answer::Acknowledged(true));
@@ -329,6 +348,7 @@ fn version_1_read_point_encoding_is_stable() {
         ReadPointAsk { group: 0, saved_term: 0, voter: false },
     ];
     hold("read-point-request", &[("two groups are asked for", ReadPointRequest { asks })]);
+
     let answers = vec![
         ReadPointAnswer {
             group: 300,
@@ -337,6 +357,7 @@ fn version_1_read_point_encoding_is_stable() {
         ReadPointAnswer { group: 301, answer: Some(read_point_answer::Answer::LeaderHint(300)) },
         ReadPointAnswer { group: 302, answer: Some(read_point_answer::Answer::Unavailable(sentence())) },
     ];
+
     hold("read-point-reply", &[("a point, another leader, none", ReadPointReply { answers })]);
     let terms = || vec![TermOf { group: 300, term: 12 }, TermOf { group: 0, term: 1 }];
     hold("confirm-term-request", &[("do these terms hold?", ConfirmTermRequest { asks: terms() })]);
@@ -353,9 +374,11 @@ fn version_1_feed_and_delivery_encoding_is_stable() {
         wait_ms: 500,
         ..ReadFeedRequest::default()
     };
+
     let now = ReadFeedRequest { from_now: true, ..ReadFeedRequest::default() };
     hold("read-feed-request", &[("from a cursor", request), ("from the end", now)]);
     hold("read-feed-request-format", &[("of a later format", ReadFeedRequest { format: 2, ..request })]);
+
     let entries = vec![blob("one"), blob("two")];
     let reply = ReadFeedReply { entries, gap: false, last_index: 70_001, last_ordinal: 3, ..ReadFeedReply::default() };
     let gap = ReadFeedReply {
@@ -365,6 +388,7 @@ fn version_1_feed_and_delivery_encoding_is_stable() {
         last_ordinal: 3,
         ..ReadFeedReply::default()
     };
+
     hold("read-feed-reply", &[("two entries", reply), ("a gap", gap)]);
     let ended = ClaimEnded { client_id: "ü".to_owned(), epoch: 1 << 52, kind: 2 };
     hold("claim-ended", &[("a claim ended with its node", ended)]);
@@ -376,21 +400,28 @@ fn version_1_stream_encoding_is_stable() {
     let items = vec![blob("one"), blob("two")];
     let batch = StreamBatch { stream: u64::MAX, first: 300, items, settled: 0, after: None, ..StreamBatch::default() };
     hold("stream-batch", &[("two items", batch.clone())]);
+
     let settled = StreamBatch { stream: 1, items: vec![blob("one")], settled: 299, ..batch.clone() };
     hold("stream-batch-settled", &[("one item", settled)]);
+
     let after = |after| StreamBatch { first: 1, after: Some(after), ..batch.clone() };
     hold("stream-batch-after", &[("after one of 300", after(300)), ("the receiver is not known", after(0))]);
+
     let waited = StreamBatch { waited_ms: vec![2_500, 0], ..batch.clone() };
     hold("stream-batch-waited", &[("the first has waited", waited)]);
+
     let ack = |next, start_over| StreamAck { next, start_over, ..StreamAck::default() };
     hold("stream-ack-stream", &[("the receiver has another one", StreamAck { stream: u64::MAX, ..ack(0, true) })]);
     hold("stream-ack", &[("taken", ack(302, false)), ("not known", ack(0, true))]);
+
     let answers = vec![StreamAnswer { number: 300, answer: blob("not one") }];
     hold("stream-ack-answers", &[("one answer", StreamAck { answers, ..ack(302, false) })]);
+
     let message = StreamItem { item: Some(stream_item::Item::Message(blob("one"))), ..StreamItem::default() };
     let slow = vec![SlowItem { number: 300, wait_ms: 1 }, SlowItem { number: 301, wait_ms: 500 }];
     hold("stream-ack-slow", &[("taken for slow consumers", StreamAck { slow, ..ack(302, false) })]);
     hold("stream-item", &[("a message", message)]);
+
     let partial = PartialMessage {
         message: blob("one"),
         plain: true,
@@ -400,6 +431,7 @@ fn version_1_stream_encoding_is_stable() {
         client_hash: 0,
         id: 0,
     };
+
     let known = PartialMessage { id: u64::MAX - 2, ..partial.clone() };
     let hashed = PartialMessage { client_hash: u64::MAX - 1, ..partial.clone() };
     let item = |partial| StreamItem { item: Some(stream_item::Item::Partial(partial)), ..StreamItem::default() };
@@ -428,6 +460,7 @@ fn version_1_route_encoding_is_stable() {
         last: true,
         routes: vec![route("#", 1), route("ü", 0)],
     };
+
     let digest = RoutesDigest { incarnation: 300, sequence: 70_000, digest: u64::MAX };
     let away = Route { away: true, ..route("$share/g/a/+", 300) };
     let away = RouteChange { route: Some(away), ..change.clone() };
@@ -441,6 +474,7 @@ fn version_1_route_encoding_is_stable() {
 fn version_1_status_query_encoding_is_stable() {
     let client_ids = vec!["a".to_owned(), "ü/+#".to_owned()];
     hold("status-request", &[("two clients", StatusRequest { client_ids })]);
+
     let known = |known| StatusOf { known: Some(known) };
     let answers = vec![
         known(KnownStatus { online: true, partition: 300, index: 70_000, epoch: Some(1 << 52), node: Some(300) }),

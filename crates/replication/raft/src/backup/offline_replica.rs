@@ -19,12 +19,14 @@ pub async fn load_offline_replica<S: Stores>(stores: &S, partition: PartitionId)
     if let Some((meta, bytes)) = snapshots.load().await.map_err(unreadable)? {
         replica.restore(meta.last_log_id, meta.last_membership, &bytes).map_err(unreadable)?;
     }
+
     loop {
         let from = replica.applied().0.map_or(0, |last| last.index + 1);
         let entries = log.entries(from..from + ENTRIES_PER_READ).await.map_err(unreadable)?;
         if entries.is_empty() {
             return Ok(replica);
         }
+
         for entry in &entries {
             replica.apply(entry, false).map_err(unreadable)?;
         }

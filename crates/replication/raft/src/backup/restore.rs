@@ -53,18 +53,22 @@ pub fn partition_parts(
     let shift_ms = clocks.shift_ms(presence.time(), presence.real_time().offset_ms());
     let time = presence.time().shifted(shift_ms);
     let fleets = fleets.into_restored(shift_ms);
+
     let (last_epoch, clients) = presence.into_restored(shift_ms);
     let mut items = clients
         .map(PartitionItem::Client)
         .chain(retained.into_restored(shift_ms).map(PartitionItem::Message))
         .peekable();
+
     let mut number = 0;
     let mut over = false;
     let rest = std::iter::from_fn(move || {
         if over {
             return None;
         }
+
         number += 1;
+
         let mut clients = Vec::new();
         let mut messages = Vec::new();
         let mut bytes = 0;
@@ -81,9 +85,11 @@ pub fn partition_parts(
                 None => break,
             }
         }
+
         over = items.peek().is_none();
         Some(RestorePart { backup, number, last: over, last_epoch, clients, messages })
     });
+
     Ok((time, std::iter::once(RestorePart::first(backup)).chain(rest), RestoredSeparately { identities, fleets }))
 }
 
@@ -119,9 +125,11 @@ fn split_into_steps(
             bytes += encoded_size(&item);
             some.push(item);
         }
+
         if some.is_empty() {
             return None;
         }
+
         number += 1;
         Some(RestoreStep::Accounts { backup, number: number - 1, items: some })
     })
@@ -160,6 +168,7 @@ mod tests {
                 retain: true,
                 properties: MessageProperties::default(),
             };
+
             let source = Owner { node: NodeId(1), incarnation: Incarnation(1) };
             let batch = RetainedBatch { source, number, operations: vec![RetainedOperation::Store(Box::new(message))] };
             let retained = RetainedCommand { limits: RetainedLimits::default(), batches: vec![batch] };
@@ -169,6 +178,7 @@ mod tests {
                 PartitionEntry { presence, retained, restore: None, identities: None, fleets: None },
             );
         }
+
         state
     }
 
@@ -178,6 +188,7 @@ mod tests {
         let (_, parts, _) = partition_parts(BACKUP, &old.encode().unwrap(), Default::default()).unwrap();
         let parts: Vec<RestorePart> = parts.collect();
         assert!(parts.len() > 4, "{}", parts.len());
+
         let mut new = empty();
         for (place, part) in parts.iter().enumerate() {
             assert!(encoded_size(part) < RESTORE_PART_BYTES + 2 * MESSAGE_BYTES);
@@ -188,6 +199,7 @@ mod tests {
             }
         }
         assert_eq!((new.retained.len(), new.retained.bytes()), (20, old.retained.bytes()));
+
         // The same file gives the same parts: another node goes on where this one broke off.
         let (_, again, _) = partition_parts(BACKUP, &old.encode().unwrap(), Default::default()).unwrap();
         assert!(again.eq(parts));
@@ -198,6 +210,7 @@ mod tests {
         let (_, parts, _) = partition_parts(BACKUP, &empty().encode().unwrap(), Default::default()).unwrap();
         let lasts: Vec<bool> = parts.map(|part| part.last).collect();
         assert_eq!(lasts, [false, true]);
+
         let (_, mut steps) = account_steps(BACKUP, &ClusterState::default().encode().unwrap(), |_, _| {}).unwrap();
         assert_eq!(steps.next(), None);
         assert!(
@@ -216,6 +229,7 @@ mod tests {
         let items: Vec<RestoredItem> = users.map(RestoredItem::User).collect();
         let steps: Vec<RestoreStep> = split_into_steps(BACKUP, items.clone().into_iter()).collect();
         assert!(steps.len() > 2 && steps.iter().all(|step| encoded_size(step) < RESTORE_PART_BYTES + 100_000));
+
         let flattened = steps.into_iter().enumerate().flat_map(|(place, step)| match step {
             RestoreStep::Accounts { number, items, .. } if number as usize == place => items,
             other => panic!("{other:?}"),

@@ -83,11 +83,13 @@ impl RestoreClient {
             let username = username.to_string();
             inboxes.push(RestoredInbox { client_id, username, epoch, node, expiry_s, expires_in_ms });
         }
+
         for (partition, inboxes) in by_partition {
             let empty =
                 RestoreProposal { min_time: ClusterTime(0), fences: Vec::new(), part: RestorePart::first(backup) };
             self.propose(partition, &(empty, Some(inboxes)), deadline).await?;
         }
+
         Ok(())
     }
 
@@ -107,6 +109,7 @@ impl RestoreClient {
                 Some(to) if to == self.groups.me() => self.propose_local(partition, proposal.clone()).await,
                 Some(to) => self.propose_remote(to, group, proposal, until).await,
             };
+
             match tried {
                 AttemptResult::Outcome(outcome) => return Ok(outcome),
                 AttemptResult::Redirect(leader) if Some(leader) != to => {
@@ -119,6 +122,7 @@ impl RestoreClient {
                 }
             }
         }
+
         Err(RestoreUnavailable)
     }
 
@@ -127,6 +131,7 @@ impl RestoreClient {
         let RestoreProposal { min_time, fences, part } = proposal;
         let at = hosted.replica().now().max(min_time);
         let fences = fences.into_iter().map(|(node, up_to)| MaintenanceStep::Fence { node, up_to });
+
         let adoptions = inboxes.into_iter().flatten().map(|inbox| MaintenanceStep::AdoptInbox(Box::new(inbox)));
         let housekeeping = fences.chain(adoptions).collect();
         let presence = PartitionCommand { at, batches: Vec::new(), housekeeping };
@@ -137,6 +142,7 @@ impl RestoreClient {
             identities: None,
             fleets: None,
         };
+
         let Ok(bytes) = entry.encode() else { return AttemptResult::Unavailable };
         match tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, write(hosted.handle(), bytes)).await {
             Ok(Ok(reply)) => match PartitionOutcome::decode(&reply) {
@@ -158,6 +164,7 @@ impl RestoreClient {
         let Ok(bytes) = payload::encode_with_tail_as(RESTORE_COMMAND_VERSION, proposal, inboxes.as_ref()) else {
             return AttemptResult::Unavailable;
         };
+
         let request = ProposeRequest { hops: FORWARD_HOPS_MAX, command: Bytes::from(bytes) };
         let within = until.saturating_duration_since(Instant::now()).min(PROPOSE_ATTEMPT_TIMEOUT);
         let request = Bytes::from(request.encode_to_vec());
@@ -187,6 +194,7 @@ impl RestoreClient {
             AttemptResult::Redirect(leader) => propose_reply::Answer::LeaderHint(leader.0),
             AttemptResult::Unavailable => propose_reply::Answer::Unavailable(String::new()),
         };
+
         Ok(ProposeReply { answer: Some(answer) })
     }
 }

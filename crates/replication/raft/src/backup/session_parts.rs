@@ -50,6 +50,7 @@ impl SessionParts {
             queued: VecDeque::new(),
             sources: Vec::new(),
         };
+
         for id in state.spools().all().keys() {
             if let SpoolId::Source(name) = id
                 && let Some(source) = state.spools().source_state(name)
@@ -57,6 +58,7 @@ impl SessionParts {
                 parts.sources.push((name.clone(), source.clone()));
             }
         }
+
         let mut after = None;
         while let InboxQueryResponse::Sessions(sessions) =
             state.execute_query(&Query::Sessions(after, PAGE_SIZE), state.time())
@@ -65,6 +67,7 @@ impl SessionParts {
             after = Some(last.client_id.clone());
             sessions.into_iter().for_each(|session| parts.add_session(state, session));
         }
+
         // Parked messages are written as if queued for a client id that has no session. A restore parks the
         // shared-subscription messages of such a client, so they end up parked again.
         let mut names = (0_u64..).filter_map(|number| ClientId::new(&format!("parked-{number}")).ok());
@@ -73,6 +76,7 @@ impl SessionParts {
                 parts.add_messages(state, Reader::Parked(backlog.filter), &absent);
             }
         }
+
         parts.queued.make_contiguous().sort_by_key(|queued| (queued.rewinds, queued.position));
         parts
     }
@@ -81,6 +85,7 @@ impl SessionParts {
         let SessionView { client_id, username, identity, epoch, node, expiry_s, mut subscriptions, .. } = session;
         mark_suspended(&mut subscriptions, &state.suspended_filters(&client_id));
         self.add_messages(state, Reader::Client(client_id.clone()), &client_id);
+
         // A connected client is treated as if it had disconnected now.
         let expires_in_ms = session.expires_in_ms.unwrap_or(u64::from(expiry_s) * 1000);
         self.sessions.push_back(RestoredSession {
@@ -101,14 +106,17 @@ impl SessionParts {
         while more && let Some(page) = state.read(&ask, state.time()) {
             ask.from = page.next;
             more = page.has_more;
+
             for Item { message, qos, retain, subscription_ids, shared, expires_in_ms, .. } in page.items {
                 // A queued item without a message is a QoS 2 delivery that only needs a PUBREL: the client already has
                 // the message.
                 let Some(position) = message else { continue };
+
                 let recipient =
                     RestoredDelivery { client_id: client_id.clone(), qos, retain, subscription_ids, shared };
                 let before = self.queued.back().filter(|before| before.recipient.client_id == *client_id);
                 let rewinds = before.map_or(0, |before| before.rewinds + u32::from(position < before.position));
+
                 let recipient = before
                     .filter(|before| *before.recipient == recipient)
                     .map_or_else(|| Arc::new(recipient), |before| Arc::clone(&before.recipient));
@@ -147,6 +155,7 @@ impl SessionParts {
             bytes += encoded_size(&session)?;
             part.sessions.push(session);
         }
+
         // Recipient lists are counted separately from the part's size limit. Otherwise a large message would fill the
         // part and be written again for each recipient.
         let mut bytes_of_recipients = 0;
@@ -161,21 +170,27 @@ impl SessionParts {
                         if bytes >= RESTORE_PART_BYTES {
                             break;
                         }
+
                         if message.properties.expiry_s != queued.expires_in_s {
                             Arc::make_mut(&mut message).properties.expiry_s = queued.expires_in_s;
                         }
+
                         bytes += encoded_size(&message)?;
                         part.messages.push((message, Vec::new()));
                     }
+
                     bytes_of_recipients += encoded_size(&*queued.recipient)?;
                     if let Some((_, recipients)) = part.messages.last_mut() {
                         recipients.push(RestoredDelivery::clone(&queued.recipient));
                     }
                 }
             }
+
             self.queued.pop_front();
         }
+
         self.next_part_number += 1;
+
         let version = if part.has_suspensions() {
             NEWEST_INBOX_FORMAT_VERSION
         } else if part.has_conditions() {
@@ -183,6 +198,7 @@ impl SessionParts {
         } else {
             formats::INBOXES
         };
+
         payload::encode_with_tail_as(version, &(self.taken_at, part), self.sources.pop().as_ref())
     }
 }
@@ -200,16 +216,19 @@ pub(crate) enum MessageLookup {
 pub fn decode_sessions_part(bytes: &[u8], now: WallTime) -> Result<(Restore, [usize; 2]), String> {
     let (at, mut part): (WallTime, Restore) =
         payload::decode_up_to(NEWEST_INBOX_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;
+
     // Two clusters share no other clock.
     let passed_ms = now.unix_ms().saturating_sub(at.unix_ms());
     for session in part.sessions.iter_mut().filter(|session| session.expiry_s != NEVER_EXPIRES_S) {
         session.expires_in_ms = session.expires_in_ms.saturating_sub(passed_ms);
     }
+
     for (message, _) in &mut part.messages {
         if let Some(expiry_s) = &mut Arc::make_mut(message).properties.expiry_s {
             *expiry_s = ceil_seconds((u64::from(*expiry_s) * 1000).saturating_sub(passed_ms));
         }
     }
+
     let sessions = part.sessions.extract_if(.., |session| session.expires_in_ms == 0).count();
     let messages = part.messages.extract_if(.., |(message, _)| message.properties.expiry_s == Some(0)).count();
     Ok((part, [sessions, messages]))
@@ -249,6 +268,7 @@ mod tests {
             subscription_id: NonZeroU32::new(7),
             retained: None,
         };
+
         RestoredSession {
             client_id: ClientId::new(id).unwrap(),
             username: "ada".into(),
@@ -271,6 +291,7 @@ mod tests {
             subscription_ids: NonZeroU32::new(7).into_iter().collect(),
             shared: None,
         };
+
         (
             Arc::new(Message { topic: "t".into(), payload: vec![9; bytes], qos, retain: false, properties }),
             to.iter().map(delivery).collect(),
@@ -283,6 +304,7 @@ mod tests {
         let restore = InboxMaintenance::Restore(Box::new(held.clone()));
         let steps = [InboxMaintenance::SetPolicy(QueuePolicy::DropNewest), restore].map(Step::Maintenance).into();
         state.apply(LogIndex(1), &Command { now: rollcall_types::ClusterTime(50), steps });
+
         let mut parts = SessionParts::from_state(&state, AT);
         let message_at =
             |place: LogPosition| MessageLookup::Loaded(Arc::clone(&held.messages[place.ordinal as usize].0));
@@ -319,8 +341,10 @@ mod tests {
         let store = InboxMaintenance::Spool(Box::new(SpoolChange::SourceState("in".into(), source.clone())));
         let steps = [InboxMaintenance::SetPolicy(QueuePolicy::DropNewest), store].map(Step::Maintenance).into();
         state.apply(LogIndex(1), &Command { now: rollcall_types::ClusterTime(50), steps });
+
         let mut parts = SessionParts::from_state(&state, AT);
         assert!(!parts.is_done());
+
         let written = parts.next_part(|_| MessageLookup::NotLoaded).unwrap();
         assert!(parts.is_done() && decode_sessions_part(&written, AT).is_ok());
         assert_eq!(decode_source_state(&written), Ok(Some((Arc::from("in"), source))));

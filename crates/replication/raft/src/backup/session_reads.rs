@@ -49,11 +49,13 @@ impl SessionBackupReader {
         // Expiry is measured from the time of the last log entry, which can be old in an idle group. This no-op entry
         // advances that time.
         log.propose_maintenance(group, InboxMaintenance::Expire(0)).await.map_err(|_| StatusError::NoQuorum)?;
+
         let at = groups.cluster().replica.real_now();
         let (point, _) = log
             .query(group, Query::FeedOffset(group.placement_partition()))
             .await
             .map_err(|_| StatusError::NoQuorum)?;
+
         let (index, state) = states.read_inbox_state(group, point).await?;
         let parts = run_blocking(move || Some(SessionParts::from_state(&Inboxes::decode(&state).ok()?.state, at)));
         let parts = parts.await.ok().flatten().ok_or(StatusError::NotReady)?;
@@ -71,6 +73,7 @@ impl SessionBackupReader {
         if self.parts.is_done() {
             return Ok(None);
         }
+
         let until = Instant::now() + within;
         while self.parts.remaining_positions().next().is_some_and(|place| !self.excerpts.contains_key(&place.index)) {
             match self.next_excerpts().await {
@@ -79,10 +82,12 @@ impl SessionBackupReader {
                 None => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
+
         let message_at = |place: LogPosition| match self.excerpts.get(&place.index) {
             Some(excerpt) => excerpt.get(place.ordinal).map_or(MessageLookup::NoLongerNeeded, MessageLookup::Loaded),
             None => MessageLookup::NotLoaded,
         };
+
         self.parts.next_part(message_at).map(Some).map_err(|_| StatusError::NotReady)
     }
 
@@ -93,6 +98,7 @@ impl SessionBackupReader {
             self.parts.remaining_positions().take(LOOKAHEAD_MAX).map(|place| place.index).collect();
         entries.dedup();
         entries.truncate(PULL_ENTRIES_MAX);
+
         let mut pull = PullRequest { snapshot: self.index, entries };
         let here = self.groups.readable_inbox_replica(self.group);
         let pulled = if let Some(hosted) = here.filter(|hosted| hosted.replica().position().index >= self.index.0) {
@@ -104,6 +110,7 @@ impl SessionBackupReader {
                 .await
                 .inspect_err(|_| self.groups.set_leader_hint(group, None))
         };
+
         let decoded = |bytes: &[u8]| payload::decode_up_to(formats::INBOXES, bytes).ok();
         pulled.ok()?.into_iter().map(|(index, bytes)| Some((LogIndex(index), decoded(&bytes)?))).collect()
     }

@@ -92,6 +92,7 @@ impl GroupStateReader {
             }
             _ => self.read_remote_state(GroupId::inbox_group(group)).await?,
         };
+
         if state.0 < point { Err(StatusError::NoQuorum) } else { Ok(state) }
     }
 
@@ -104,10 +105,12 @@ impl GroupStateReader {
                 self.groups.set_leader_hint(group, Some(to));
                 return Ok(state);
             }
+
             self.groups.set_leader_hint(group, None);
             if Instant::now() >= until {
                 return Err(StatusError::NoQuorum);
             }
+
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
@@ -116,9 +119,11 @@ impl GroupStateReader {
         let ticket = self.next_request_id.fetch_add(1, Ordering::Relaxed);
         let (sender, state) = oneshot::channel();
         self.pending.lock().insert(ticket, sender);
+
         let request = Bytes::copy_from_slice(&ticket.to_le_bytes());
         let answer = self.groups.mesh().call(to, Kind::State as u32, group.0, 0, request, STATE_TRANSFER_TIMEOUT).await;
         self.pending.lock().remove(&ticket);
+
         // The peer responds only after the transfer, so the state has either arrived by now or will never arrive.
         answer.ok()?;
         state.await.ok()
@@ -148,6 +153,7 @@ impl GroupStateReader {
             awaited.send((index, data)).map_err(|_| "the request for this state is no longer pending")?;
             Ok(Bytes::new())
         };
+
         Some(taken())
     }
 
@@ -156,8 +162,10 @@ impl GroupStateReader {
             // The requesting node checks the returned index against its own read point.
             return self.encode_state(Arc::clone(hosted.replica()), LogIndex(0)).await;
         }
+
         let partition = group.as_partition().ok_or(StatusError::NoQuorum)?;
         self.groups.readable_replica_of(partition).ok_or(StatusError::NoQuorum)?;
+
         let point = self.reader.read_point(partition).await?;
         let hosted = self.groups.readable_replica_of(partition).ok_or(StatusError::NoQuorum)?;
         self.encode_state(Arc::clone(&hosted.group.replica), point).await
@@ -176,11 +184,14 @@ impl GroupStateReader {
             if let Some(point) = self.cluster_read_point().await {
                 break point;
             }
+
             if Instant::now() >= until {
                 return Err(StatusError::NoQuorum);
             }
+
             tokio::time::sleep(RETRY_DELAY).await;
         };
+
         let reached = wait_until_applied(&self.groups.cluster().replica, point, until).await;
         if reached { Ok(point) } else { Err(StatusError::NoQuorum) }
     }
@@ -189,6 +200,7 @@ impl GroupStateReader {
     async fn cluster_read_point(&self) -> Option<LogIndex> {
         let to = self.groups.request_target(GroupId::CLUSTER)?;
         let handle = &self.groups.cluster().handle;
+
         // The query carries this node's highest persisted Raft term, which must be read after the caller's request
         // arrived. The term helps the leader confirm its quorum only if this node is a voter.
         let asks =
@@ -200,6 +212,7 @@ impl GroupStateReader {
             let reply = self.groups.mesh().call(to, Kind::ReadPoint as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await;
             wire::read_point_results(&asks, &ReadPointReply::decode(reply.ok()?).ok()?)
         };
+
         match answers.first()? {
             ReadPointResult::Point { index, .. } => Some(LogIndex(*index)),
             ReadPointResult::Redirect(_) | ReadPointResult::Unavailable => None,
@@ -220,6 +233,7 @@ impl GroupStateReader {
             Some((applied.index(), Bytes::from(applied.state.encode().ok()?)))
         });
         let (index, state) = encoded.await.ok().flatten().ok_or(StatusError::NotReady)?;
+
         // If the replica was closed and reopened in the meantime, it is back at the index of its snapshot.
         if index < point { Err(StatusError::NoQuorum) } else { Ok((index, state)) }
     }

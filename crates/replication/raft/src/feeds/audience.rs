@@ -36,10 +36,12 @@ fn match_entries(entries: &[Arc<FeedEntry>], count: usize, routes: &dyn FeedRout
             Transition::Disconnected(reason) => is_revocation(*reason),
             Transition::Alert(_) => false,
         };
+
         let mut readers = EventKind::of(entry).map_or_else(Vec::new, |kind| by_kind[kind as usize].to_vec());
         readers.extend(concerns_owner.then_some(Destination::Peer(entry.owner.node)));
         readers
     };
+
     entries.iter().take(count).enumerate().map(readers).collect()
 }
 

@@ -41,11 +41,13 @@ impl FeedFilter {
                 let _ = changes.changed().await;
                 continue;
             };
+
             let closed = async {
                 while replica().is_some_and(|current| Arc::ptr_eq(&current, &hosted)) {
                     let _ = changes.changed().await;
                 }
             };
+
             tokio::select! {
                 biased;
                 () = closed => {}
@@ -61,6 +63,7 @@ impl FeedFilter {
         let mut topology = self.groups.topology();
         loop {
             applied.borrow_and_update();
+
             let read = {
                 let replica = hosted.replica().read();
                 read_from_state(&replica.state.presence, replica.index(), cursor, FEED_ENTRIES_PER_REPLY)
@@ -70,11 +73,13 @@ impl FeedFilter {
                 cursor = Some(read.last);
                 continue;
             }
+
             cursor = Some(self.index_entries(&read, routes, lease));
             let previous = std::mem::replace(&mut topology, self.groups.topology());
             if !Arc::ptr_eq(&previous, &topology) {
                 self.remove_departed_readers();
             }
+
             if read.entries.len() >= FEED_ENTRIES_PER_REPLY {
                 tokio::task::yield_now().await;
             } else {
@@ -93,11 +98,13 @@ impl FeedFilter {
             }
             _ => (read.entries.len(), read.last),
         };
+
         let readers = readers_of(&read.entries, count, routes, lease);
         let mut index = self.index.lock();
         for (at, entry) in read.entries.iter().take(count).enumerate() {
             index.push(entry.position, entry.epoch, readers.as_ref().and_then(|all| all.get(at)).map(Vec::as_slice));
         }
+
         index.advance(through);
         through
     }
@@ -125,6 +132,7 @@ impl FeedFilter {
             let hosted = self.groups.readable_replica_of(self.partition)?;
             let read = fetch(&hosted.replica().read().state.presence, selection);
             drop(hosted);
+
             let wait = if read.entries.is_empty() { limits.max_wait } else { FEED_LINGER.min(limits.max_wait) };
             if is_over
                 || read.gap
@@ -135,8 +143,10 @@ impl FeedFilter {
             {
                 return Some(read);
             }
+
             is_over = !matches!(timeout_at(began + wait, wakeups.changed()).await, Ok(Ok(())));
         }
+
         let limits = FeedReadLimits { max_wait: limits.max_wait.saturating_sub(began.elapsed()), ..limits };
         read_local(&self.groups, self.partition, Some(cursor), limits, FEED_LINGER).await
     }
@@ -151,5 +161,6 @@ fn fetch(state: &PartitionState, Selection { positions, last, passed_epoch }: Se
             Err(gap) => return FeedRead { gap: true, ..FeedRead::unfiltered(Vec::new(), gap.last_dropped) },
         }
     }
+
     FeedRead { entries, gap: false, last, passed_epoch }
 }

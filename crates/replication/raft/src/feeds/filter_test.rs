@@ -110,6 +110,7 @@ fn a_takeover_concerns_its_two_owners_and_another_will_its_subscribers() {
         entry(4, 2, Transition::Disconnected(DisconnectReason::Normal)),
         entry(5, 2, will()),
     ];
+
     let host = Host::default();
     let readers = readers_of(&entries, entries.len(), &host, &host).unwrap();
     assert_eq!(readers, [vec![], vec![NODE], vec![OTHER], vec![OTHER], vec![], vec![GROUP]]);
@@ -138,6 +139,7 @@ fn a_reader_gets_its_own_entries_and_those_for_all_in_order() {
     index.push(at(3), Epoch(3), None);
     index.push(at(4), Epoch(4), Some(&[OTHER]));
     index.advance(end(5));
+
     let selection =
         |positions, last, epoch: Option<u64>| Some(Selection { positions, last, passed_epoch: epoch.map(Epoch) });
     assert_eq!(index.select(NODE, end(1), 9), selection(vec![at(2), at(3)], end(5), Some(4)));
@@ -166,6 +168,7 @@ fn a_poll_wakes_for_its_own_entry_its_awaited_position_or_its_successor() {
     index.push(at(1), Epoch(1), Some(&[NODE]));
     index.advance(end(1));
     assert_eq!(polls.each_ref().map(|poll| poll.has_changed().unwrap()), [true, true, false]);
+
     drop(index.begin_poll(OTHER, None));
     assert!(polls[2].has_changed().is_err());
 }

@@ -34,6 +34,7 @@ pub(crate) async fn follow(groups: Arc<Groups>, partition: PartitionId, sink: Ar
             tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
+
         follower.deliver(cursor, &read);
         cursor = Some(read.last);
     }
@@ -63,6 +64,7 @@ impl Follower {
             }
             self.is_filtered = false;
         }
+
         let groups = Arc::clone(&self.groups);
         let partition = self.partition;
         let read = tokio::select! {
@@ -70,6 +72,7 @@ impl Follower {
             read = reads::read(&groups, partition, cursor, FOLLOWER_LIMITS) => read?,
             Some(read) = self.read_when_awaited(cursor) => read,
         };
+
         // A consumer that has left may still need the backlog.
         self.is_filtered = read.is_at_end() && self.may_filter();
         Some(read)
@@ -81,6 +84,7 @@ impl Follower {
         while !self.groups.scale_out().any_node_may_filter() || self.awaited_index(cursor).is_none() {
             self.demand.changed().await.ok()?;
         }
+
         let local = self.groups.readable_replica_of(self.partition).map(|hosted| hosted.replica().watch());
         match local {
             Some(mut applied) => {
@@ -89,6 +93,7 @@ impl Follower {
             // This limits the number of abandoned polls at the replica.
             None => tokio::time::sleep(FEED_LINGER).await,
         }
+
         reads::read(&self.groups, self.partition, Some(cursor), CATCH_UP_LIMITS).await
     }
 
@@ -99,6 +104,7 @@ impl Follower {
             let filter = ReadFilter { reader: Destination::Peer(groups.me()), awaited_index };
             reads::read_remote(&groups, partition, Some(cursor), limits, Some(filter))
         };
+
         while self.may_filter() {
             let awaited_index = self.awaited_index(cursor);
             let outdated = async {
@@ -107,16 +113,19 @@ impl Follower {
                     let _ = self.demand.changed().await;
                 }
             };
+
             tokio::select! {
                 biased;
                 read = poll(awaited_index, FOLLOWER_LIMITS) => return read,
                 () = outdated => {}
             }
         }
+
         if Mutant::FeedUnfilteredFromOldCursor.is_on() {
             self.is_filtered = false;
             return None;
         }
+
         // The cursor is up to a second old. Unfiltered reads from there would deliver old wills to new subscriptions.
         let read = poll(None, CATCH_UP_LIMITS).await?;
         self.is_filtered = !read.is_at_end() && read.passed_epoch.is_some();
@@ -138,6 +147,7 @@ impl Follower {
                     sink.on_entries(partition, adjacent);
                     cursor = last.position;
                 }
+
                 if read.last > cursor {
                     sink.on_skipped(partition, read.last, read.passed_epoch);
                 }
@@ -145,6 +155,7 @@ impl Follower {
             Some(_) if read.entries.is_empty() => {}
             Some(_) => sink.on_entries(partition, &read.entries),
         }
+
         sink.on_progress(partition, read.last);
     }
 }

@@ -108,16 +108,20 @@ impl ReaderIndex {
     pub(super) fn select(&self, reader: Destination, cursor: FeedPosition, limit: usize) -> Option<Selection> {
         let through = self.through?;
         let mut positions: Vec<_> = self.for_all.after(cursor)?.take(limit).collect();
+
         if let Some(reader) = self.readers.get(&reader) {
             positions.extend(reader.positions.after(cursor)?.take(limit));
         }
+
         positions.sort_unstable();
         positions.truncate(limit);
+
         let (last, epoch) = match positions.last() {
             Some(last) if positions.len() >= limit => (*last, Epoch::default()),
             // The cursor may come from a replica that is ahead of this one.
             _ => (through.max(cursor), self.last_epoch),
         };
+
         Some(Selection { positions, last, passed_epoch: (self.last_entry > cursor).then_some(epoch) })
     }
 }

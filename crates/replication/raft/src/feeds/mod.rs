@@ -135,6 +135,7 @@ impl Feeds {
                 None => batch.unavailable.push(partition),
             }
         }
+
         Ok(batch)
     }
 
@@ -149,6 +150,7 @@ impl Feeds {
         if let Some(WindowRead::Entries(entries, through)) = at_hand {
             return Ok(Some((entries, through)));
         }
+
         let patience = FeedReadLimits { max_entries: limit, max_wait: FEED_CATCH_UP_TIMEOUT };
         match reads::read(&self.groups, partition, Some(cursor), patience).await {
             Some(read) if read.gap => Err(FeedError::Gone(partition)),
@@ -171,11 +173,13 @@ async fn confirm_in_batches(
     while let Some(first) = asked.recv().await {
         let mut waiting = vec![first];
         waiting.extend(std::iter::from_fn(|| asked.try_recv().ok()));
+
         let ask = |partition: &PartitionId| {
             // A status query for no clients still returns the replica's applied index at a read point.
             let asking = reads.query(*partition, PartitionQuery::Statuses(Vec::new()));
             async move { asking.await.map(|seen| FeedPosition::end_of_entry(seen.index)) }
         };
+
         let answers: ConfirmedPositions = join_all(partitions.iter().map(ask)).await;
         for reply in waiting {
             // The send fails only if the caller has stopped waiting.
@@ -194,17 +198,20 @@ impl PresenceFeeds for Feeds {
 
     async fn next(&self, after: &[FeedPosition], limit: usize, within: Duration) -> Result<FeedBatch, FeedError> {
         self.groups.check_queries_allowed().map_err(|_| FeedError::NotReady)?;
+
         let until = Instant::now() + within;
         let _unfiltered = self.groups.feed_demands.all_unfiltered();
         let mut updates = self.updates.subscribe();
         let mut cursors = after.to_vec();
         loop {
             updates.borrow_and_update();
+
             let batch = self.read_all_partitions(&cursors, limit).await?;
             let now = Instant::now();
             if !batch.entries.is_empty() || now >= until {
                 return Ok(batch);
             }
+
             cursors.clone_from(&batch.through);
             let again = if batch.unavailable.is_empty() { until } else { until.min(now + FEED_RETRY_DELAY) };
             tokio::select! {
@@ -212,6 +219,7 @@ impl PresenceFeeds for Feeds {
                 () = self.stop.cancelled() => return Err(FeedError::NotReady),
                 _ = timeout_at(again, updates.changed()) => {}
             }
+
             if !batch.unavailable.is_empty() && Instant::now() >= again {
                 // Return early, so that the reader learns that some partitions cannot be read.
                 return Ok(FeedBatch { through: cursors, ..batch });
@@ -223,6 +231,7 @@ impl PresenceFeeds for Feeds {
         if let Err(error) = self.groups.check_queries_allowed() {
             return vec![Err(error)];
         }
+
         let refused = |why| self.windows.keys().map(|_| Err(why)).collect();
         let (reply, answer) = oneshot::channel();
         match self.confirm_requests.try_send(reply) {

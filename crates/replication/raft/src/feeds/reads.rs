@@ -110,15 +110,19 @@ pub(crate) async fn read_wills(
             }
             continue;
         };
+
         wills.extend(page.entries.iter().filter_map(|entry| {
             let will = entry.transition.will().filter(|will| will.message.qos > QoS::AtMostOnce)?;
             Some(UningestedWill { partition, position: entry.position, topic: will.message.topic.clone() })
         }));
+
         if page.is_at_end() {
             break;
         }
+
         after = page.last;
     }
+
     wills
 }
 
@@ -165,6 +169,7 @@ pub(super) async fn read_remote(
         Some(Destination::Inboxes(inboxes)) => (0, GroupId::inbox_group(inboxes).0),
         Some(Destination::Local) | None => (0, 0),
     };
+
     let request = ReadFeedRequest {
         from_now: cursor.is_none(),
         index: cursor.map_or(0, |c| c.index.0),
@@ -176,6 +181,7 @@ pub(super) async fn read_remote(
         reader_group,
         awaited_index: filter.and_then(|filter| filter.awaited_index).map_or(0, |index| index.0),
     };
+
     let bytes = Bytes::from(request.encode_to_vec());
     let within = patience.max_wait + Duration::from_millis(500);
     let reply = groups.mesh().call(target, Kind::ReadFeed as u32, group.0, 0, bytes, within).await;
@@ -183,6 +189,7 @@ pub(super) async fn read_remote(
     if reply.is_none() {
         groups.set_leader_hint(group, None);
     }
+
     let reply = reply?;
     let entries = reply.entries.iter().map(|bytes| decode_entry(bytes).map(Arc::new));
     let entries = entries.collect::<Result<Vec<_>, _>>().ok()?;
@@ -207,11 +214,13 @@ pub(super) async fn read_local(
             let applied = hosted.replica().read();
             read_from_state(&applied.state.presence, applied.index(), cursor, patience.max_entries)
         };
+
         let until = began + if read.entries.is_empty() { patience.max_wait } else { linger.min(patience.max_wait) };
         let is_due = read.gap || cursor.is_none() || read.entries.len() >= patience.max_entries;
         if is_due || Instant::now() >= until || read.entries.iter().any(|entry| is_urgent(&entry.transition)) {
             return Some(read);
         }
+
         match tokio::time::timeout_at(until, watch.changed()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return None,
@@ -248,6 +257,7 @@ pub(super) fn read_from_state(
                 // Do not move back a cursor that came from a replica that is ahead of this one.
                 _ => end.max(cursor),
             };
+
             FeedRead::unfiltered(entries, last)
         }
         // The cursor moves to the last dropped entry, so that the next read returns the entries that remain.
@@ -266,6 +276,7 @@ pub(super) fn decode_request(
         max_entries: usize::try_from(request.limit).unwrap_or(usize::MAX).clamp(1, FEED_ENTRIES_PER_REPLY),
         max_wait: Duration::from_millis(u64::from(request.wait_ms)).min(FEED_POLL_TIMEOUT),
     };
+
     let node = Some(NodeId(request.reader_node)).filter(|node| groups.topology().names.contains_key(node));
     let inboxes = groups.inbox_groups().find(|group| GroupId::inbox_group(*group).0 == request.reader_group);
     let reader = node.map(Destination::Peer).or(inboxes.map(Destination::Inboxes));
@@ -282,6 +293,7 @@ pub(super) fn encode_reply(read: &FeedRead, format: u32) -> Result<ReadFeedReply
         let encoded = encode_entry(entry, format)?;
         bytes += encoded.len();
         entries.push(Bytes::from(encoded));
+
         // A reader processes a will together with the next entry, which may be the claim that triggered it.
         let is_will = matches!(entry.transition, Transition::WillDue(_));
         let next = read.entries.get(entries.len());
@@ -292,6 +304,7 @@ pub(super) fn encode_reply(read: &FeedRead, format: u32) -> Result<ReadFeedReply
             break;
         }
     }
+
     Ok(ReadFeedReply {
         entries,
         gap: read.gap,
@@ -335,6 +348,7 @@ mod tests {
         for number in 1..=30 {
             let mut claim = crate::writes::encoded_size::minimal_claim();
             claim.client_id = ClientId::new(&format!("c{number}")).unwrap();
+
             let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
             let operations = vec![Operation::Claim(Box::new(claim))];
             let batches = vec![Batch { owner, first: OperationNumber(number), operations }];
@@ -343,9 +357,11 @@ mod tests {
                 PartitionCommand { at: ClusterTime(number), batches, housekeeping: Vec::new() },
             );
         }
+
         let applied = state.applied_index();
         let read = read_from_state(&state, applied, Some(FeedPosition::end_of_entry(LogIndex(5))), 4);
         assert!(read.gap && read.entries.is_empty());
+
         let mut cursor = read.last;
         let mut epochs = Vec::new();
         while cursor < FeedPosition::end_of_entry(applied) {
@@ -372,6 +388,7 @@ mod tests {
             transition: Transition::WillDue(Box::new(Will { message: message.clone(), delay_s: 0 })),
             facts: None,
         };
+
         let last = FeedPosition::end_of_entry(LogIndex(1));
         for (count, last_ordinal) in [(2, last.ordinal), (4, 1)] {
             let read = FeedRead::unfiltered((0..count).map(entry).map(Arc::new).collect(), last);

@@ -39,6 +39,7 @@ impl FeedWindow {
                 self.from = self.from.max(Some(oldest.position));
             }
         }
+
         if let Some(newest) = self.entries.back() {
             self.through = self.through.max(newest.position);
         }
@@ -60,6 +61,7 @@ impl FeedWindow {
         if self.from.is_none_or(|from| cursor < from) {
             return WindowRead::BeforeWindow;
         }
+
         let start = self.entries.partition_point(|entry| entry.position <= cursor);
         let entries: Vec<_> = self.entries.range(start..).take(limit).cloned().collect();
         let through = match entries.last() {
@@ -67,6 +69,7 @@ impl FeedWindow {
             // A reader's cursor may be ahead of this node's cache of the feed, and must not move back.
             _ => self.through.max(cursor),
         };
+
         WindowRead::Entries(entries, through)
     }
 }
@@ -107,11 +110,13 @@ mod tests {
     fn a_reader_behind_the_window_is_notified_and_no_entry_is_skipped() {
         let mut window = FeedWindow::default();
         assert_eq!(window.read_after(at(5, 0), 10), WindowRead::BeforeWindow, "nothing is known yet");
+
         window.advance_to(at(5, u32::MAX));
         window.push(&[entry(at(7, 0)), entry(at(7, 1)), entry(at(9, 0))], 2);
         assert_eq!(positions(window.read_after(at(5, u32::MAX), 10)), None, "7.0 fell out");
         assert_eq!(positions(window.read_after(at(7, 0), 10)), Some((vec![at(7, 1), at(9, 0)], at(9, 0))));
         assert_eq!(positions(window.read_after(at(7, 0), 1)), Some((vec![at(7, 1)], at(7, 1))));
+
         window.advance_to(FeedPosition::end_of_entry(LogIndex(12)));
         assert_eq!(
             positions(window.read_after(at(9, 0), 10)),
@@ -128,6 +133,7 @@ mod tests {
         window.reset();
         window.push(&[entry(at(30, 0))], 10);
         assert_eq!(window.read_after(at(6, 0), 10), WindowRead::BeforeWindow, "what lies between is not known");
+
         window.reset();
         window.advance_to(at(40, 0));
         window.push(&[entry(at(41, 0))], 10);
@@ -144,6 +150,7 @@ mod tests {
         ) {
             let mut window = FeedWindow::default();
             window.advance_to(at(0, u32::MAX));
+
             let mut all = Vec::new();
             let mut index = 0;
             let mut cursor = at(0, u32::MAX);
@@ -154,6 +161,7 @@ mod tests {
                 all.extend(entries.iter().map(|e| e.position));
                 window.push(&entries, max);
                 window.advance_to(FeedPosition::end_of_entry(LogIndex(index)));
+
                 if reads {
                     match window.read_after(cursor, limit) {
                         WindowRead::BeforeWindow => {
@@ -167,6 +175,7 @@ mod tests {
                             cursor = through;
                         }
                     }
+
                     let expected: Vec<_> = all.iter().copied().filter(|p| *p <= cursor).collect();
                     prop_assert_eq!(&seen, &expected);
                 }

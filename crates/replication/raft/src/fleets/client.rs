@@ -86,6 +86,7 @@ impl FleetClient {
             Request::Propose(command) => writes::propose_local(&self.groups, partition, command).await,
             Request::IsSettled => Reply::Settled(!self.is_stopping() && self.outages.is_settled(group, boot_time())),
         };
+
         payload::encode(&reply).map(Bytes::from).map_err(|error| error.to_string())
     }
 
@@ -125,20 +126,24 @@ impl FleetClient {
             Query::Client(client_id) => vec![self.groups.partition_of(client_id)],
             _ => self.partitions(),
         };
+
         loop {
             let definitions = self.current();
             if query.fleet().is_some_and(|fleet| definitions.fleet(fleet).is_none()) {
                 return Err(FleetError::UnknownFleet);
             }
+
             if definitions.fleets.is_empty() {
                 return Ok(Vec::new());
             }
+
             let read = |partition: PartitionId| self.reader.read(partition, definitions.revision, &query);
             let reads: Vec<_> = partitions.iter().copied().map(read).collect();
             let replies = try_join_all(reads).await;
             if replies.is_ok() || Instant::now() >= deadline {
                 return replies;
             }
+
             sleep(READ_RETRY_DELAY).await;
         }
     }
@@ -173,6 +178,7 @@ impl FleetClient {
             .filter(|fleet| user.is_none() || fleet.selector.matches_client(client_id.as_str(), user))
             .map(|fleet| fleet.name.clone())
             .collect();
+
         Box::pin(async move {
             // Most events of a stream are about other fleets, and need no read.
             if candidates.is_empty() {
@@ -190,6 +196,7 @@ impl FleetClient {
         if let Retirement::Listed(client_ids) = devices {
             listed.extend(client_ids.iter().filter(|id| self.groups.partition_of(id) == partition).cloned());
         }
+
         loop {
             let fleet = fleet.to_owned();
             let command = match devices {
@@ -197,10 +204,12 @@ impl FleetClient {
                 Retirement::Listed(_) => FleetCommand::Retire { fleet, client_ids: take_batch(&mut listed) },
                 Retirement::OfflineForMs(ms) => FleetCommand::RetireOffline { fleet, for_ms: *ms, after: after.take() },
             };
+
             if let FleetOutcome::Retired { count, next } = writes::propose(&self.groups, partition, command).await? {
                 retired += count;
                 after = next;
             }
+
             if after.is_none() && listed.is_empty() {
                 return Ok(retired);
             }
@@ -218,6 +227,7 @@ fn take_batch(client_ids: &mut Vec<ClientId>) -> Vec<ClientId> {
         bytes += client_id.as_str().len();
         batch.push(client_id);
     }
+
     batch
 }
 
@@ -245,6 +255,7 @@ impl Fleets for FleetClient {
                 page.merge(part);
             }
         }
+
         Ok(page)
     }
 
@@ -256,6 +267,7 @@ impl Fleets for FleetClient {
                 page.merge(part);
             }
         }
+
         Ok(page)
     }
 
@@ -276,11 +288,13 @@ impl Fleets for FleetClient {
                 chunk.iter().map(|&(client_id, user)| self.is_member(fleets, client_id, user)).collect();
             results.extend(try_join_all(reads).await?);
         }
+
         Ok(results)
     }
 
     async fn unmatched(&self, fleet: &str, selector: Option<Selector>) -> Result<Selector, FleetError> {
         self.catch_up().await?;
+
         let own = self.current().fleet(fleet).ok_or(FleetError::UnknownFleet)?.selector.clone();
         let mut rest = selector.unwrap_or(own);
         for reply in self.gather(Query::Unmatched(fleet.to_owned(), rest.clone())).await? {
@@ -290,6 +304,7 @@ impl Fleets for FleetClient {
                 rest.properties.retain(|property| part.properties.contains(property));
             }
         }
+
         Ok(rest)
     }
 

@@ -24,13 +24,16 @@ impl CompiledDefinitions {
         let (revision, resources) = {
             let applied = groups.cluster().replica().read();
             let state = &applied.state;
+
             // A restore can add resources without increasing their revision.
             let revision = (groups.config().fleets_revision)(state.resources()) + u64::from(state.restore().is_some());
             if revision <= known.revision || state.is_restoring() {
                 return known;
             }
+
             (revision, state.resources().clone())
         };
+
         let compiled = Arc::new(Definitions { revision, ..(groups.config().compile_fleets)(&resources) });
         self.0.send_if_modified(|known| {
             let is_newer = revision > known.revision;
@@ -39,6 +42,7 @@ impl CompiledDefinitions {
             }
             is_newer
         });
+
         compiled
     }
 

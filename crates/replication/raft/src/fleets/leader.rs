@@ -38,6 +38,7 @@ async fn run_once_defined(client: &FleetClient) {
     let mut definitions = client.definitions();
     while client.current().revision == 0 && definitions.changed().await.is_ok() {}
     client.groups.until_serving_format().await;
+
     let turn = Mutex::new(());
     loop {
         let partitions: Vec<_> =
@@ -47,6 +48,7 @@ async fn run_once_defined(client: &FleetClient) {
             () = sample_availability(client) => {}
             _ = join(join_all(partitions), evaluate_fleet_wide(client)) => {}
         }
+
         let _ = timeout(DORMANT_INTERVAL, definitions.changed()).await;
     }
 }
@@ -73,6 +75,7 @@ async fn maintain(client: &FleetClient, partition: PartitionId, turn: &Mutex<()>
         if step(client, partition).await.is_some() {
             while backlog_step(client, partition, turn).await.is_some() {}
         }
+
         tokio::select! {
             biased;
             _ = definitions.changed() => {}
@@ -87,16 +90,19 @@ async fn backlog_step(client: &FleetClient, partition: PartitionId, turn: &Mutex
     let _turn = timeout(TURN_TIMEOUT, turn.lock()).await;
     let started = Instant::now();
     step(client, partition).await?;
+
     let is_scanning = client.groups.replica_of(partition)?.replica().read().state.fleets.is_scanning();
     if is_scanning && client.current().rules.is_empty() {
         sleep(started.elapsed().min(SCAN_PAUSE_MAX)).await;
     }
+
     Some(())
 }
 
 /// Returns `Some` if work remains.
 async fn step(client: &FleetClient, partition: PartitionId) -> Option<()> {
     let hosted = client.groups.replica_of(partition)?;
+
     // The time is read before the sample, so that a pause in between cannot count toward a deadline.
     let term = leading_term(&hosted);
     let now = hosted.replica().now();
@@ -108,11 +114,13 @@ async fn step(client: &FleetClient, partition: PartitionId) -> Option<()> {
         client.outages.settle(hosted.handle().id(), uptime);
         return Some(());
     }
+
     let term = term?;
     let commands = due_commands(client, &hosted, now);
     for command in commands {
         commit_unless_all_stop(client, &hosted, term, command).await?;
     }
+
     // Under steady churn another timer is due after every commit. Waiting for the next check batches them.
     let has_backlog = hosted.replica().read().state.fleets.has_backlog(now);
     has_backlog.then_some(())
@@ -144,9 +152,11 @@ fn due_commands(client: &FleetClient, hosted: &HostedPartition, now: ClusterTime
     if state.fleets.revision() < wanted.revision && !(state.fleets.is_unused() && wanted.fleets.is_empty()) {
         return vec![FleetCommand::Define(Definitions { mutes, ..Definitions::clone(&wanted) })];
     }
+
     if state.fleets.revision() == wanted.revision && mutes != state.fleets.mutes() {
         return vec![FleetCommand::SetMutes { revision: wanted.revision, mutes }];
     }
+
     state.fleets.due_commands(&state.directory(now))
 }
 
@@ -164,16 +174,20 @@ async fn evaluate(client: &FleetClient, failed_in_term: &mut Option<u64>) -> Opt
     let term = leading_term(&hosted).filter(|_| client.current().rules.iter().any(AlertRule::is_fleet_wide))?;
     let at = hosted.replica().now();
     client.outages.sample(&client.groups, hosted.handle()).filter(|uptime| uptime.is_settled)?;
+
     let sums = client.sum(None).await;
     if matches!(sums, Err(FleetError::Unavailable(_))) {
         *failed_in_term = Some(term);
     }
+
     // The grace period also restarts during the outage, in case another leader sees its end.
     if *failed_in_term == Some(term) {
         commit(&hosted, term, FleetCommand::ResumeShares).await?;
     }
+
     let sums = sums.ok()?;
     *failed_in_term = None;
+
     let command = hosted.replica().read().state.fleets.evaluation(&sums, at)?;
     commit_unless_all_stop(client, &hosted, term, command).await
 }

@@ -61,11 +61,13 @@ pub(super) async fn has_settled_peer(groups: &Groups, handle: &GroupHandle) -> b
             calls.push(wire::call(groups, peer, handle.id(), &request, groups.config().status_deadline));
         }
     }
+
     while let Some(reply) = calls.next().await {
         if matches!(reply, Reply::Settled(true)) {
             return true;
         }
     }
+
     false
 }
 
@@ -97,6 +99,7 @@ mod tests {
         let outages = Outages::default();
         let start = outages.record(GROUP, BootTime(1000));
         assert!(!start.is_settled);
+
         outages.settle(GROUP, start);
         assert!(outages.record(GROUP, BootTime(3000)).is_settled);
         assert!(outages.is_settled(GROUP, BootTime(3000 + GAP_MS_MAX)));

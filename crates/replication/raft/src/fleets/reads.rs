@@ -30,6 +30,7 @@ impl FleetReader {
             let request = Request::Read { revision, query: query.clone() };
             wire::call_leader(&self.groups, GroupId::partition(partition), &request, timeout).await
         };
+
         match reply {
             Reply::Unavailable(_) => Err(StatusError::NoQuorum.into()),
             Reply::Backfilling => Err(FleetError::Backfilling),
@@ -57,15 +58,18 @@ impl FleetReader {
         let topology = self.groups.topology();
         let applied = hosted.replica().read();
         let state = &applied.state;
+
         // Like a status query, a count must not show the clients of a possibly dead node as online.
         let is_uncertain = matches!(query, Query::Summaries(_) | Query::Devices(_))
             && topology.names.keys().any(|node| self.groups.liveness().is_suspected_in(*node, &state.presence));
         if is_uncertain || applied.index() < point {
             return Some(Reply::Unavailable(None));
         }
+
         if state.fleets.revision() != revision || query.fleet().is_some_and(|fleet| !state.fleets.is_ready(fleet)) {
             return Some(Reply::Backfilling);
         }
+
         match query {
             Query::Summaries(fleet) => Some(Reply::Summaries(state.fleets.summaries(fleet.as_deref()))),
             Query::Client(client_id) => Some(Reply::Client(state.fleets.of_client(client_id, &state.directory(now)))),

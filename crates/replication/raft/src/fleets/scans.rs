@@ -38,6 +38,7 @@ impl TraversalKey {
         else {
             return None;
         };
+
         *limit = 0;
         let id = after.take()?.traversal();
         Some(TraversalKey { id, revision, filters })
@@ -65,12 +66,15 @@ impl Scanner {
             let known = traversals.iter().position(|traversal| Some(&traversal.key) == key.as_ref());
             let mut lookahead = known.and_then(|at| traversals.remove(at)).map(|it| it.lookahead).unwrap_or_default();
             let Some(reply) = scan(&hosted, &query, &mut lookahead) else { return Reply::Backfilling };
+
             traversals.extend(key.map(|key| Traversal { key, lookahead, used_at }));
             if traversals.len() > TRAVERSALS_MAX {
                 traversals.pop_front();
             }
+
             reply
         };
+
         run_blocking(work).await.unwrap_or(Reply::Unavailable(None))
     }
 

@@ -121,13 +121,16 @@ fn a_dead_member_keeps_its_record_until_it_is_retired_and_generated_ids_do_not()
         log.connect(1, client);
     }
     assert_eq!(log.counts(), [1, 0, 0]);
+
     log.maintain(FENCE);
     log.wait(60_000);
     log.maintain(FORGET);
     assert_eq!((log.counts(), log.state.presence.record_count(), log.alerts().len()), ([0, 1, 0], 1, 1));
     assert_eq!(log.state.presence.oldest_offline(), None, "the leader stops scanning");
+
     log.retire("a");
     assert!(log.state.presence.oldest_offline().is_some());
+
     log.maintain(FORGET);
     assert_eq!((log.counts(), log.state.presence.record_count()), ([0, 0, 0], 0));
     assert!(!log.state.fleets.of_client(&id("a"), &log.state.directory(log.now)).is_retired, "nothing remains");
@@ -141,10 +144,12 @@ fn counts_follow_identities_and_the_disconnects_that_they_cause() {
         log.apply(|entry| entry.identities = Some(command));
         log.counts()
     };
+
     let primary_key = DeviceKey::from([1_u8; 32]);
     let secondary_key = DeviceKey::from([2_u8; 32]);
     let identity = Identity { enabled: true, primary_key, secondary_key, properties: Box::default(), created_at_ms: 0 };
     assert_eq!(change(&mut log, IdentityChange::Restore(identity)), [0, 0, 1]);
+
     log.connect(1, "a");
     assert_eq!(log.counts(), [1, 0, 0]);
     assert_eq!(change(&mut log, IdentityChange::Delete), [0, 1, 0]);
@@ -178,17 +183,21 @@ fn a_restore_keeps_open_alerts_and_retirements_and_lets_devices_return() {
     for part in parts {
         new.apply(|entry| entry.restore = Some(part));
     }
+
     // An interrupted restore starts over.
     for command in rest.fleets.iter().chain(&rest.fleets).chain(rest.fleets.first()) {
         new.command(command.clone());
     }
+
     new.command(FleetCommand::Define(definitions()));
     new.wait(0);
     new.wait(59_999);
     assert_eq!((new.counts(), new.alerts().len()), ([0, 3, 0], 0));
+
     new.connect(3, "returns");
     new.connect(3, "dead");
     new.wait(1);
+
     let alerts = new.alerts();
     assert_eq!(alerts[0], AlertChange { alert: open, cleared: Some(ClearReason::Resolved) });
     assert_eq!((alerts.len(), alerts[1].alert.client_id()), (2, Some(&id("lost"))));
@@ -205,14 +214,18 @@ fn fleets_keep_their_bytes() {
         let name = condition.name().to_owned();
         definitions.rules.push(AlertRule { name, fleet: "all".to_owned(), condition, group: false });
     }
+
     definitions.mutes.push(Mute { fleet: "all".to_owned(), client_id: Some("c".to_owned()), ..Mute::default() });
     let mut log = Log::empty();
     log.command(FleetCommand::Define(definitions.clone()));
+
     for (node, client) in [(1, "a"), (1, "b"), (2, "c"), (2, "c"), (3, "c")] {
         log.connect(node, client);
     }
+
     log.maintain(FENCE);
     log.wait(60_000);
+
     let epoch = log.state.presence.record("c").unwrap().epoch();
     let closed = Activity::Closed { epoch: Epoch(1), at_ms: 2000, is_by_cluster: false };
     let reports = [Activity::Publishing(epoch), Activity::Quiet(epoch), closed, Activity::HttpPublish]
@@ -221,16 +234,19 @@ fn fleets_keep_their_bytes() {
     let owner = Owner { node: NodeId(3), ..OWNER };
     let report = FleetCommand::Report(ActivityBatch { owner, number: 4, revision: 1, sent_at_ms: 7000, reports });
     log.command(report.clone());
+
     let (entry, outcome) = log.retire("b");
     let written = [
         ("an entry", entry.encode().unwrap()),
         ("its outcome", Partition::encode_outcome(&outcome).unwrap()),
         ("its state", ReplicatedState::encode(&log.state).unwrap()),
     ];
+
     let stored = stored_in(8, "partition-fleets", &written);
     assert!(stored.iter().all(|bytes| bytes[0] == 8));
     assert_eq!(Partition::decode_command(&stored[0]).unwrap(), entry);
     assert_eq!(PartitionOutcome::decode(&stored[1]).unwrap(), outcome);
+
     let decoded = Partition::decode(&stored[2]).unwrap();
     assert_eq!((&decoded.fleets, decoded.presence.feed()), (&log.state.fleets, log.state.presence.feed()));
 
@@ -244,9 +260,11 @@ fn fleets_keep_their_bytes() {
         report,
         FleetCommand::RetireOffline { fleet: "all".to_owned(), for_ms: 9, after: Some(id("a")) },
     ];
+
     let restore = decoded.fleets.into_restored(0);
     hold_in(8, "fleet-commands", &[("commands", commands), ("a restore", restore)]);
     hold_in(8, "fleet-extend-grace", &[("the command", FleetCommand::ExtendGrace)]);
+
     let mutes = vec![rollcall_fleets::Mute { fleet: "all".to_owned(), ..Default::default() }];
     hold_in(9, "fleet-set-mutes", &[("the command", FleetCommand::SetMutes { revision: 1, mutes })]);
 }

@@ -28,6 +28,7 @@ pub(super) async fn propose(
         } else {
             wire::call_leader(groups, group, &Request::Propose(command.clone()), PROPOSE_ATTEMPT_TIMEOUT).await
         };
+
         let error = match reply {
             Reply::Outcome(FleetOutcome::NotReady) => FleetError::Backfilling,
             Reply::Outcome(outcome) => return Ok(outcome),
@@ -35,9 +36,11 @@ pub(super) async fn propose(
             Reply::Unavailable(None) if is_counted => return Err(StatusError::NoQuorum.into()),
             _ => FleetError::Unavailable(StatusError::NoQuorum),
         };
+
         if Instant::now() >= deadline {
             return Err(error);
         }
+
         sleep(UNAVAILABLE_RETRY_DELAY).await;
     }
 }
@@ -50,6 +53,7 @@ pub(super) async fn propose_local(groups: &Groups, partition: PartitionId, mut c
     if !retain_relevant(&hosted, &mut command) {
         return Reply::Outcome(FleetOutcome::Applied);
     }
+
     commit(&hosted, term, command).await.map_or(Reply::Unavailable(None), Reply::Outcome)
 }
 
@@ -80,6 +84,7 @@ pub(super) async fn commit(hosted: &HostedPartition, term: u64, command: FleetCo
         identities: None,
         fleets: Some(Box::new(command)),
     };
+
     let bytes = entry.encode().ok()?;
     let reply = timeout(PROPOSE_ATTEMPT_TIMEOUT, write_in_term(hosted.handle(), bytes, term)).await.ok()?.ok()?;
     PartitionOutcome::decode(&reply).ok()?.fleets

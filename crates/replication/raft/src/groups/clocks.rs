@@ -79,6 +79,7 @@ impl Clocks {
                     Err(_) => {}
                 }
             }
+
             next_tick(CHECK_INTERVAL).await;
         }
     }
@@ -87,6 +88,7 @@ impl Clocks {
         let awaits_replicas = boot_time().0.saturating_sub(self.started.boot_ms) < OPEN_TIMEOUT_MS;
         let mut groups = self.groups.lock();
         groups.retain(|_, slot| awaits_replicas || matches!(slot, ClockSlot::Open(_)));
+
         let reading = |(group, slot): (&GroupId, &ClockSlot)| {
             let reading = match slot {
                 ClockSlot::Loaded(clock) => clock.reading(),
@@ -95,6 +97,7 @@ impl Clocks {
             (reading.time > ClusterTime(0)).then_some((*group, reading))
         };
         let readings = groups.iter().filter_map(reading).collect();
+
         // The machine time is read after the clocks, so that a delay in between is not counted twice after a restart.
         SavedClocks { at: machine_time(), readings }
     }
@@ -110,11 +113,13 @@ fn resume(saved: SavedClocks, now: &MachineTime) -> BTreeMap<GroupId, ClockSlot>
             "the wall clock shows an implausible downtime, which this node does not count toward expiries; check the clock"
         );
     }
+
     let resume = |(group, reading): (GroupId, ClockReading)| {
         let clock = GroupClock::default();
         clock.merge(reading.after_downtime(downtime));
         (group, ClockSlot::Loaded(Arc::new(clock)))
     };
+
     saved.readings.into_iter().map(resume).collect()
 }
 

@@ -30,6 +30,7 @@ impl ConfirmedClaimEnds {
         if claims.insert((partition, epoch)) {
             order.push_back((partition, epoch));
         }
+
         if order.len() > CONFIRMED_MAX
             && let Some(oldest) = order.pop_front()
         {

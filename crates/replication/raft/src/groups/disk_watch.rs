@@ -48,6 +48,7 @@ pub(crate) async fn run(groups: Arc<Groups>, store: Arc<dyn StartRaft>) {
     let mut checked = Instant::now();
     loop {
         next_tick(DISK_CHECK_INTERVAL).await;
+
         let before = std::mem::replace(&mut checked, Instant::now());
         let disk = store.disk_status();
         let handles = groups.handles();
@@ -59,12 +60,14 @@ pub(crate) async fn run(groups: Arc<Groups>, store: Arc<dyn StartRaft>) {
                 failure.map(WriteFault::Failed).or(is_stalled.then_some(WriteFault::Stalled(timeout)))
             }
         };
+
         let activity = match fault {
             None => ReplicaActivity::Active,
             Some(WriteFault::Stalled(_)) => ReplicaActivity::Suspended,
             Some(WriteFault::Failed(_)) => ReplicaActivity::Failed,
         };
         handles.iter().for_each(|handle| handle.set_activity(activity));
+
         if *groups.write_fault.borrow() != fault {
             match &fault {
                 Some(reason) => tracing::error!(%reason, "this node cannot write and stops serving"),

@@ -67,11 +67,13 @@ impl Groups {
         if applies {
             self.scale_out.record_peers_may_filter();
         }
+
         let filters = applies && self.config.filtered_feeds;
         if filters != self.scale_out.filtered_feeds() {
             self.scale_out.set_filtered_feeds(filters);
             self.feed_demands.notify();
         }
+
         self.scale_out.set_pattern_routes(applies && self.config.pattern_routes);
     }
 }

@@ -97,6 +97,7 @@ impl<S: ReplicatedState> Group<S> {
         let heartbeat = config.heartbeat * config.heartbeat_multiple(id);
         let ack_timeout = READ_ATTEMPT_TIMEOUT + heartbeat.saturating_sub(config.heartbeat);
         let config = &GroupsConfig { heartbeat, ..config.clone() };
+
         let outbound = Arc::new(OutboundState::default());
         let network = Network {
             mesh: Arc::clone(mesh),
@@ -105,17 +106,20 @@ impl<S: ReplicatedState> Group<S> {
             outbound: Arc::clone(&outbound),
             clock: Arc::clone(&clock),
         };
+
         let last_erased = store.last_erased_of(id).map_err(|reason| GroupError::Storage { group: id, reason })?;
         let raft_config = openraft::Config { enable_elect: last_erased.is_none(), ..raft_config(config)? };
         let (raft, log) = store
             .start(id, me.0, raft_config, network, replica.clone())
             .await
             .map_err(|reason| GroupError::Storage { group: id, reason })?;
+
         let server = raft.server_metrics();
         clock.follow_leadership(Box::new(move || {
             let server = server.borrow_watched();
             (server.state == ServerState::Leader).then(|| server.vote.leader_id.term)
         }));
+
         let violations = Violations::new(id);
         let commit_wait = Mutex::default();
         let activity = AtomicU8::new(ReplicaActivity::Active as u8);
@@ -134,6 +138,7 @@ impl<S: ReplicatedState> Group<S> {
             activity,
             last_append: Mutex::default(),
         });
+
         Ok(Group { handle, replica })
     }
 
@@ -272,6 +277,7 @@ impl GroupHandle {
             if self.last_erased.is_some() || self.raft.is_initialized().await.map_err(|e| e.to_string())? {
                 return Ok(());
             }
+
             let nodes: BTreeMap<u64, openraft::EmptyNode> =
                 voters.iter().map(|id| (id.0, openraft::EmptyNode::default())).collect();
             match self.raft.initialize(nodes).await {
@@ -482,6 +488,7 @@ fn raft_config(config: &GroupsConfig) -> Result<openraft::Config, GroupError> {
         // The commit index is saved, so a restarted replica replays its log up to that index without a leader.
         ..openraft::Config::default()
     };
+
     raft.validate().map_err(|e| GroupError::Timings(e.to_string()))
 }
 

@@ -18,6 +18,7 @@ pub(crate) async fn run(groups: Arc<Groups>) {
         due.retain(|handle| {
             handle.leading_term().is_some() && tick.is_multiple_of(config.heartbeat_multiple(handle.id))
         });
+
         // A group that has stopped, or whose queue is full, misses this heartbeat.
         let heartbeats = join_all(due.iter().map(|handle| async { handle.raft.trigger().heartbeat().await }));
         let _ = timeout(config.heartbeat / 2, heartbeats).await;

@@ -67,10 +67,12 @@ impl Proposal {
             tracing::error!(bytes = encoded.len(), "a proposal is too large for the log of an inbox group");
             return None;
         }
+
         let mut targets = BTreeSet::new();
         if let Step::Batch(batch) = step {
             targets.extend(batch.operations.iter().flat_map(Operation::relay_targets));
         }
+
         let version = if step.needs_format_8() {
             NEWEST_INBOX_FORMAT_VERSION
         } else if step.needs_format_7() {
@@ -78,6 +80,7 @@ impl Proposal {
         } else {
             formats::INBOXES
         };
+
         Some(Proposal { encoded, targets, version })
     }
 }

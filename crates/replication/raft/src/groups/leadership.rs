@@ -64,10 +64,12 @@ async fn request_election(groups: &Groups, handle: &GroupHandle) {
     let voters = other_voters(handle);
     let fitness = |voter: &&NodeId| (groups.mesh().is_reachable(**voter), handle.lag_of(**voter).map(Reverse));
     let Some(successor) = voters.iter().max_by_key(fitness) else { return };
+
     let vote = handle.raft.server_metrics().borrow_watched().vote;
     if handle.leading_term() != Some(vote.leader_id.term) {
         return;
     }
+
     let request = TransferLeaderRequest::<TypeConfig>::new(vote, successor.0, None);
     let network = Network {
         mesh: Arc::clone(groups.mesh()),
@@ -101,11 +103,13 @@ async fn resign_from_group(groups: &Groups, handle: &GroupHandle) {
         if successors.is_empty() {
             return;
         }
+
         // Prefer nodes that serve clients, because the others may be stopping too.
         successors.sort_by_cached_key(|peer| (!groups.is_serving(*peer), groups.is_on_probation(handle, *peer)));
         for peer in successors {
             requested = requested || handle.transfer_leadership(peer, RESIGN_LAG_MAX).await;
         }
+
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }

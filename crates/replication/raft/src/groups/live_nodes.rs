@@ -135,8 +135,10 @@ mod tests {
             crate::config::INITIAL_FEED_LIMITS,
         )
         .presence;
+
         living.expect_reports(terms);
         assert!(living.is_suspected_in(NodeId(1), &partition));
+
         living.record_retired([(NodeId(2), Incarnation(1))].into_iter());
         living.record_report([], terms);
         assert!(!living.is_suspected_in(NodeId(1), &partition) && living.is_suspected_in(NodeId(2), &partition));
@@ -148,12 +150,15 @@ mod tests {
         let terms = LeaseTerms::new(250).unwrap();
         let owner = |node| Owner { node: NodeId(node), incarnation: Incarnation(1) };
         assert!(!living.is_suspected(NodeId(1)), "nobody tells");
+
         living.record_report([(owner(1), 1_250), (owner(2), 100)], terms);
         assert!(living.is_suspected(NodeId(1)));
         assert!(!living.is_suspected(NodeId(2)) && !living.is_suspected(NodeId(3)));
+
         // What a new leader has not heard of yet does not begin anew.
         living.record_report([(owner(1), 0)], terms);
         assert!(living.is_suspected(NodeId(1)));
+
         living.record_report([], terms);
         assert!(!living.is_suspected(NodeId(1)));
     }

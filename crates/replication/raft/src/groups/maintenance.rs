@@ -58,6 +58,7 @@ pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationT
         groups.refresh_scale_out();
         gauges.set(group.handle.is_leader(), group.replica.position().index);
         count_members(&group.replica.read().state);
+
         promises.check(&group.replica.read(), &group.handle.violations);
         group.handle.check_commit_progress();
         tokio::select! {
@@ -77,6 +78,7 @@ fn count_members(state: &ClusterState) {
         .members()
         .iter()
         .filter(|(node, member)| member.live_incarnation().is_none() && !state.is_draining(**node));
+
     #[allow(clippy::cast_precision_loss)] // at most 255
     [("alive", alive), ("down", down.count())]
         .into_iter()
@@ -97,33 +99,41 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<HostedPartition>, metri
             _ = cluster.changed() => {}
             () = next_tick(MAINTENANCE_INTERVAL) => {}
         }
+
         let leads = group.handle.is_leader();
         gauges.set(leads, group.replica.position().index);
         promises.check(&group.replica.read(), &group.handle.violations);
         group.handle.check_commit_progress();
+
         if !leads {
             continue;
         }
+
         let (steps, expired) = {
             let applied = group.replica.read();
             let fences = missing_fences(&groups, &applied.state.presence);
+
             // A restore adds the records of dead devices before the fleets that keep them.
             let is_restoring = groups.cluster().replica.read().state.is_restoring();
             let keep_ms = if is_restoring { u64::MAX } else { groups.config().offline_record_keep_ms };
             let now = group.replica.now();
+
             // The feed limit is changed before fences are applied, so that the feed can hold the disconnects that they
             // cause.
             let bound = feed_limit_step(&applied.state.presence, &fences, groups.config().feed_entries_max, now)
                 .filter(|step| groups.can_write_format(step.format_version()));
             let mut steps: Vec<MaintenanceStep> = bound.into_iter().chain(fences).collect();
             steps.extend(due_steps(&applied.state.presence, now, keep_ms, are_wills_deferred(&groups, now)));
+
             // Any log entry, even an empty one, removes expired retained messages.
             let expired = applied.state.retained.next_expiry().is_some_and(|due| due <= group.replica.now());
             (steps, expired)
         };
+
         if steps.is_empty() && !expired {
             continue;
         }
+
         let fences = steps.iter().filter(|s| matches!(s, MaintenanceStep::Fence { .. })).count();
         if let ProposeResult::Outcomes(_) = hosted.proposer.propose_maintenance(steps).await {
             metrics.fences.increment(fences as u64);
@@ -135,6 +145,7 @@ fn missing_fences(groups: &Groups, state: &PartitionState) -> Vec<MaintenanceSte
     if Mutant::FencesForgotten.is_on() {
         return Vec::new();
     }
+
     let cluster = groups.cluster().replica.read();
     cluster
         .state
@@ -159,11 +170,13 @@ fn feed_limit_step(
     let bound_to = |entries_max| Some(MaintenanceStep::BoundFeed { entries_max });
     let alerts = if lost == 0 { 0 } else { state.alerts_in_feed() };
     let room = wanted.saturating_add(lost).saturating_add(alerts).saturating_add(FEED_SPARE_CAPACITY);
+
     // Enlarge the feed only if the disconnects would fill more than half of it. Otherwise enough older entries remain
     // for readers that lag.
     if lost > wanted / 2 && room > feed.entries_max() {
         return bound_to(room);
     }
+
     let settled = || feed.newest_evicted_by_limit(wanted).is_none_or(|made| now.since(made) > FEED_EXTRA_RETENTION_MS);
     let is_wide = feed.entries_max() > wanted && fences.is_empty() && settled();
     if feed.entries_max() < wanted || is_wide { bound_to(wanted) } else { None }
@@ -192,9 +205,11 @@ fn due_steps(state: &PartitionState, now: ClusterTime, keep_ms: u64, wills_wait:
     if state.next_will_due().is_some_and(|due| due <= now) && !wills_wait && !Mutant::WillsForgotten.is_on() {
         steps.push(MaintenanceStep::FireWills { limit: MAINTENANCE_BATCH });
     }
+
     if state.oldest_offline().is_some_and(|since| since.plus_ms(keep_ms) <= now) {
         steps.push(MaintenanceStep::Forget { keep_ms, limit: MAINTENANCE_BATCH });
     }
+
     steps
 }
 
@@ -220,6 +235,7 @@ mod tests {
             let client_id = ClientId::new(&format!("{node}-{number}")).unwrap();
             Operation::Claim(Box::new(rollcall_presence::ClaimDetails { client_id, ..minimal_claim() }))
         });
+
         let batches = vec![Batch { owner, first: OperationNumber(1), operations: operations.collect() }];
         let index = LogIndex(state.applied_index().0 + 1);
         state.apply(index, PartitionCommand { at: ClusterTime(1000), batches, housekeeping: Vec::new() });
@@ -231,14 +247,18 @@ mod tests {
         let mut state = PartitionState::new(PartitionId(0), limits);
         connect(&mut state, 1, 1000);
         connect(&mut state, 2, 10);
+
         let read_up_to = state.feed().last_position();
         let fence = vec![MaintenanceStep::Fence { node: NodeId(1), up_to: Incarnation(1) }];
         let bound = feed_limit_step(&state, &fence, WANTED, state.time()).unwrap();
         step(&mut state, 2000, [vec![bound], fence.clone()].concat());
+
         // What comes right behind takes no room from it.
         let few = vec![MaintenanceStep::Fence { node: NodeId(2), up_to: Incarnation(1) }];
         assert_eq!(feed_limit_step(&state, &few, WANTED, state.time()), None, "enough for so few");
+
         step(&mut state, 2001, few);
+
         let feed_entries = state.feed().after(read_up_to, usize::MAX).unwrap();
         assert_eq!(feed_entries.len(), 1010);
         assert!(

@@ -122,6 +122,7 @@ impl Groups {
         let partitions = (0..topology.partitions).map(PartitionId).map(GroupId::partition);
         let placed = partitions.chain(InboxGroup::all(topology.partitions).map(GroupId::inbox_group));
         let leader_hints = placed.map(|group| (group, AtomicU64::new(0))).collect();
+
         let adopted_format = AtomicU8::new(cluster.replica.read().state.format_version_in_use());
         Ok(Arc::new(Groups {
             me,
@@ -308,6 +309,7 @@ impl Groups {
         if unreachable.is_empty() || quorum::is_quorum(&voters, &reachable) {
             return None;
         }
+
         let name = |node: NodeId| self.name_of(node).map_or_else(|| format!("node {node}"), |name| name.0);
         Some(format!("no quorum: cannot reach {}", unreachable.into_iter().map(name).collect::<Vec<_>>().join(", ")))
     }
@@ -370,13 +372,16 @@ impl Groups {
             let others = || self.topology.load().names.keys().copied().filter(|node| *node != self.me).collect();
             return self.cluster.handle.leader().or_else(|| self.pick_round_robin(others()));
         };
+
         if let Some(handle) = self.handle(group).filter(|handle| self.can_serve_reads(handle)) {
             return handle.leader();
         }
+
         let hint = self.leader_hints.get(&group)?.load(Ordering::Relaxed);
         if hint != 0 {
             return Some(NodeId(hint));
         }
+
         let topology = self.topology.load();
         let replicas = topology.placement.get(&partition).into_iter().flatten();
         let former = topology.former_replicas.get(&partition).into_iter().flatten();

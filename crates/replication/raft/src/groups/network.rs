@@ -71,10 +71,12 @@ impl OutboundState {
         if self.suspended.load(Ordering::Relaxed) {
             return false;
         }
+
         let is_open = |muted: &Option<u64>| *muted != Some(term);
         if is_open(&self.muted_term.borrow()) {
             return true;
         }
+
         tokio::time::timeout(within, self.muted_term.subscribe().wait_for(is_open)).await.is_ok()
     }
 }
@@ -229,9 +231,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 within,
             ));
         }
+
         self.outbound
             .highest_commit_sent
             .fetch_max(rpc.leader_commit.as_ref().map_or(0, |c| c.index), Ordering::SeqCst);
+
         if self.lane != 0 && rpc.entries.is_empty() && self.matched.is_some() && rpc.prev_log_id == self.matched {
             // This append only announces a commit, as the next heartbeat will. The result must not count as an
             // acknowledgement, and does not: `omit_repeated_matches` drops it.
@@ -292,6 +296,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             last_log_id: snapshot.meta.last_log_id,
             last_membership: snapshot.meta.last_membership.clone(),
         };
+
         let data = Bytes::from(snapshot.snapshot);
         let send = |encoding| self.send_snapshot(&head, data.clone(), encoding);
         let sending = self.outbound.postcard_peers.call(self.target, send);
@@ -302,11 +307,13 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             }
             answer
         };
+
         let answer = tokio::select! {
             biased;
             closed = cancel => return Err(StreamingError::Closed(closed)),
             answer = sending => answer,
         };
+
         match answer {
             Ok(bytes) => {
                 let reply = messages::decode(&bytes).map_err(|e| StreamingError::Network(NetworkError::new(&e)))?;

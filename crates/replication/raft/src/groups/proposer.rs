@@ -87,6 +87,7 @@ pub(crate) async fn write_in_term(group: &GroupHandle, bytes: Vec<u8>, term: u64
     if group.raft.write(bytes.into()).with_leader(leader).responder(responder).await.is_err() {
         return Err(ProposeResult::Unavailable);
     }
+
     match written.await {
         Ok(Ok(written)) => Ok(written.data),
         Ok(Err(_)) | Err(_) => Err(ProposeResult::Unavailable),
@@ -103,6 +104,7 @@ fn write_error_to_result(
     {
         return ProposeResult::Redirect(NodeId(leader));
     }
+
     tracing::debug!(group = %group.id, %error, "a log entry was not committed");
     ProposeResult::Unavailable
 }

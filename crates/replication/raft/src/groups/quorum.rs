@@ -27,6 +27,7 @@ mod tests {
         assert!(is_quorum(&[nodes(&[1])], &nodes(&[1])));
         assert!(!is_quorum(&[nodes(&[1, 2])], &nodes(&[1])));
         assert!(is_quorum(&[nodes(&[1, 2, 3])], &nodes(&[1, 3])));
+
         // A learner or a stranger counts for nothing.
         assert!(!is_quorum(&[nodes(&[1, 2, 3])], &nodes(&[1, 4])));
         assert!(!is_quorum(&[nodes(&[1, 2, 3]), nodes(&[3, 4, 5])], &nodes(&[1, 3])));

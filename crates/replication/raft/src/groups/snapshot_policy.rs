@@ -59,10 +59,12 @@ pub(crate) fn run<S: ReplicatedState>(group: &Group<S>, config: &GroupsConfig) -
         loop {
             next_tick(CHECK_INTERVAL).await;
             let snapshot = newest();
+
             // Keep the newer half of the entries since the previous snapshot, for followers that lag slightly.
             if snapshot > before && handle.raft.trigger().purge_log(before.midpoint(snapshot)).await.is_err() {
                 return;
             }
+
             before = snapshot;
             if thresholds.is_due(replica.growth()) && handle.raft.trigger().snapshot().await.is_err() {
                 return;

@@ -304,6 +304,7 @@ impl<S: Stores> StartRaft for S {
             }
             None => ReplicaStateMachine::new(replica, Arc::new(snapshots)),
         };
+
         let raft = Raft::new(me, Arc::new(config), network, log.clone(), machine).await.map_err(|e| e.to_string())?;
         Ok((raft, Arc::new(log)))
     }

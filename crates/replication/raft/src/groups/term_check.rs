@@ -120,6 +120,7 @@ fn terms_to_confirm(checks: &[PendingConfirmation]) -> BTreeMap<NodeId, BTreeMap
             }
         }
     }
+
     terms_by_voter
 }
 
@@ -154,8 +155,10 @@ fn apply_reply(checks: Vec<PendingConfirmation>, peer: NodeId, reply: &ConfirmTe
             }
             None => {}
         }
+
         undecided.push(check);
     }
+
     undecided
 }
 
@@ -176,6 +179,7 @@ pub(crate) fn saved_terms(groups: &Groups, request: &ConfirmTermRequest) -> Conf
             Some(TermOf { group: requested.group, term })
         })
         .collect();
+
     ConfirmTermReply { saved, writes: groups.format_version_max().into() }
 }
 

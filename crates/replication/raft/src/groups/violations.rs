@@ -103,6 +103,7 @@ impl ClusterInvariantChecker {
                 ..ClusterInvariantChecker::default()
             };
         }
+
         for violation in self.watch.check(&applied.state) {
             violations.record(violation.invariant, &violation.detail);
         }
@@ -135,6 +136,7 @@ mod tests {
             bind_account: false,
             will: None,
         }));
+
         for number in 1..=claims {
             let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
             let batch = Batch { owner, first: OperationNumber(number), operations: vec![operation.clone()] };
@@ -142,6 +144,7 @@ mod tests {
             let command = PartitionCommand { at, batches: vec![batch], housekeeping: Vec::new() };
             state.presence.apply(LogIndex(number), command);
         }
+
         state
     }
 
@@ -167,12 +170,15 @@ mod tests {
                     recorder.handle().render()
                 );
             };
+
             let violations = Violations::new(GroupId(3));
             counted("one_owner_per_client", 0);
             counted("positions_only_grow", 0);
+
             let mut watch = PartitionInvariantChecker::new(&AppliedState::of(partition(2), 0));
             watch.check(&AppliedState::of(partition(3), 0), &violations);
             assert_eq!(violations.describe(), None);
+
             // The log cannot run backwards.
             watch.check(&AppliedState::of(partition(1), 0), &violations);
             watch.check(&AppliedState::of(partition(1), 0), &violations);
@@ -196,10 +202,12 @@ mod tests {
         let mut watch = PartitionInvariantChecker::new(&AppliedState::of(partition(1), 0));
         watch.check(&AppliedState::of(partition(70), 1), &violations);
         watch.check(&AppliedState::of(partition(2), 2), &violations);
+
         let mut watch = ClusterInvariantChecker::default();
         watch.check(&AppliedState::of(cluster(9), 0), &violations);
         watch.check(&AppliedState::of(cluster(2), 1), &violations);
         assert_eq!(violations.describe(), None);
+
         // And watched from there on.
         watch.check(&AppliedState::of(cluster(1), 1), &violations);
         assert!(violations.describe().is_some());

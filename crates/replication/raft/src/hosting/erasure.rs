@@ -45,15 +45,18 @@ impl ReplicaEraser {
         if self.moved_groups().is_empty() {
             return true;
         }
+
         // The release that wrote older data may not know that a replica can be erased.
         if !self.groups.has_serving_format() {
             return false;
         }
+
         // Catch up with the cluster group before erasing. After a restart, the local cluster state may predate a
         // placement that moved a replica to this node.
         if tokio::time::timeout(2 * READ_ATTEMPT_TIMEOUT, self.catch_up()).await != Ok(Some(())) {
             return false;
         }
+
         for group in self.moved_groups() {
             match self.store.erase_group(group).await {
                 Ok(true) => tracing::info!(%group, "erased a replica that has moved to another node"),
@@ -63,8 +66,10 @@ impl ReplicaEraser {
                     return false;
                 }
             }
+
             self.stored.lock().remove(&group);
         }
+
         true
     }
 
@@ -88,6 +93,7 @@ impl ReplicaEraser {
                 groups.mesh().call(leader, Kind::ReadPoint as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await.ok()?;
             wire::read_point_results(&asks, &ReadPointReply::decode(reply).ok()?)
         };
+
         let ReadPointResult::Point { index, .. } = *answers.first()? else { return None };
         groups.cluster().replica.watch().wait_for(|position| position.index >= index).await.ok().map(drop)
     }

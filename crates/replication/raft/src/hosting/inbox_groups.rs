@@ -44,11 +44,13 @@ pub(crate) async fn follow(
         () = stop.cancelled() => return,
         () = groups.until_serving_format() => {}
     }
+
     loop {
         watch.borrow_and_update();
         let failed =
             join_all(groups.inbox_groups().map(|group| reconcile(&groups, &*store, group))).await.contains(&false);
         groups.hosted_inboxes().keys().for_each(|group| eraser.track(GroupId::inbox_group(*group)));
+
         let Some(erased) = stop.run_until_cancelled(eraser.erase_moved()).await else { return };
         tokio::select! {
             biased;
@@ -71,6 +73,7 @@ pub(crate) async fn monitor(groups: Arc<Groups>) {
             gauges.set(hosted.handle().is_leader(), *applied);
             hosted.handle().check_commit_progress();
         }
+
         let closed = gauges.iter().filter(|(group, _)| !hosted.contains_key(group));
         closed.for_each(|(_, (gauges, applied))| gauges.set(false, *applied));
         drop(hosted);
@@ -91,6 +94,7 @@ async fn reconcile(groups: &Arc<Groups>, store: &dyn StartRaft, group: InboxGrou
         tracing::info!(group = %id, "the inbox group has moved to other nodes; closing the local replica");
         close(groups, group).await;
     }
+
     if is_wanted
         && !is_open
         && let Err(error) = open(groups, store, group).await
@@ -98,6 +102,7 @@ async fn reconcile(groups: &Arc<Groups>, store: &dyn StartRaft, group: InboxGrou
         tracing::error!(group = %id, %error, "cannot open a replica that is placed on this node");
         return false;
     }
+
     true
 }
 
@@ -107,6 +112,7 @@ async fn open(groups: &Arc<Groups>, store: &dyn StartRaft, id: InboxGroup) -> Re
     let (group, messages, maintenance) =
         start(id, groups.me(), partitions, clock, store, groups.mesh(), groups.config(), groups.losses.clone()).await?;
     let (proposer, steps) = InboxProposer::new(Arc::clone(&group.handle));
+
     let hosted = Arc::new(HostedInboxes {
         group,
         messages,
@@ -116,6 +122,7 @@ async fn open(groups: &Arc<Groups>, store: &dyn StartRaft, id: InboxGroup) -> Re
         stop: CancellationToken::new(),
     });
     groups.set_inbox_replica(id, Some(&hosted));
+
     let initialize = initialize(Arc::clone(groups), id, Arc::clone(hosted.handle()));
     hosted.tasks.spawn(hosted.stop.clone().run_until_cancelled_owned(maintenance));
     hosted.tasks.spawn(leader::run(Arc::clone(groups), id, Arc::clone(&hosted), steps));
@@ -139,17 +146,20 @@ async fn initialize(groups: Arc<Groups>, group: InboxGroup, handle: Arc<GroupHan
     let first_voters = || groups.cluster().replica.read().state.initial_voters(group).to_vec();
     let Some((rank, _)) = (0u32..).zip(first_voters()).find(|(_, node)| *node == groups.me()) else { return };
     tokio::time::sleep(INITIALIZE_STAGGER_DELAY * rank).await;
+
     let mut pause = RETRY_DELAY;
     loop {
         let voters = BTreeSet::from_iter(first_voters());
         if voters.is_empty() || handle.is_initialized().await {
             return;
         }
+
         if is_open_at_quorum(&groups, handle.id, &voters).await
             && let Err(error) = handle.initialize(&voters).await
         {
             tracing::warn!(group = %handle.id, %error, "cannot initialize the group; retrying");
         }
+
         tokio::time::sleep(pause).await;
         pause = (pause + RETRY_DELAY).min(HOSTING_RETRY_DELAY);
     }

@@ -37,12 +37,14 @@ impl PartitionHosting {
         if groups.replica_of(partition).is_some() {
             return Ok(());
         }
+
         let state = Partition::new(partition, INITIAL_FEED_LIMITS);
         let id = GroupId::partition(partition);
         self.eraser.track(id);
         let group =
             Group::start(id, groups.me(), state, groups.clocks.open(id), &*self.store, groups.mesh(), groups.config())
                 .await?;
+
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         let (proposer, run) = entries::new_proposer(
@@ -52,8 +54,10 @@ impl PartitionHosting {
             self.metrics.clone(),
             stop.clone(),
         );
+
         tasks.spawn(run);
         tasks.spawn(stop.clone().run_until_cancelled_owned(snapshot_policy::run(&group, groups.config())));
+
         let hosted = Arc::new(HostedPartition { group, proposer, tasks, stop: stop.clone() });
         hosted.tasks.spawn(maintenance::run(Arc::clone(groups), Arc::clone(&hosted), self.metrics.clone(), stop));
         groups.insert_replica(partition, &hosted);
@@ -80,6 +84,7 @@ impl PartitionHosting {
             watch.borrow_and_update();
             let settled = self.reconcile().await;
             let Some(erased) = stop.run_until_cancelled(self.eraser.erase_moved()).await else { return };
+
             let settled = settled && erased;
             let again = async {
                 if settled { std::future::pending().await } else { tokio::time::sleep(HOSTING_RETRY_DELAY).await }
@@ -102,6 +107,7 @@ impl PartitionHosting {
             if state.settings().is_none() {
                 return true;
             }
+
             let present = self.groups.topology();
             let topology = Topology {
                 placement: state.placement().clone(),
@@ -109,11 +115,14 @@ impl PartitionHosting {
                 names: state.members().iter().map(|(id, member)| (*id, member.name.clone())).collect(),
                 ..Topology::clone(&present)
             };
+
             if topology != *present {
                 self.groups.set_topology(topology);
             }
+
             state.placement().keys().copied().filter(|p| state.hosts(GroupId::partition(*p), me)).collect()
         };
+
         let mut settled = true;
         for partition in &keep {
             if let Err(error) = self.open(*partition).await {
@@ -121,10 +130,12 @@ impl PartitionHosting {
                 settled = false;
             }
         }
+
         for partition in self.groups.hosted_partitions().keys().filter(|partition| !keep.contains(partition)) {
             tracing::info!(%partition, "the partition has moved to other nodes; closing the local replica");
             self.close(*partition).await;
         }
+
         let held = u32::try_from(self.groups.hosted_partitions().len()).unwrap_or(u32::MAX);
         metrics::gauge!(PARTITION_REPLICAS).set(f64::from(held));
         settled

@@ -64,6 +64,7 @@ impl IdentityClient {
             let changes = payload::decode(request).map_err(|error| error.to_string())?;
             payload::encode(&self.writer.propose_local(partition, changes).await)
         };
+
         reply.map(Bytes::from).map_err(|error| error.to_string())
     }
 
@@ -75,6 +76,7 @@ impl IdentityClient {
         if let Some((_, count)) = last.filter(|(began, _)| *began > arrived) {
             return Ok(count);
         }
+
         let began = Instant::now();
         let count = self.page(partition, IdentityPageQuery::default()).await?.total;
         *last = Some((began, count));
@@ -96,6 +98,7 @@ impl IdentityClient {
         for (position, change) in changes.into_iter().enumerate() {
             by_partition.entry(self.groups.partition_of(&change.0)).or_default().push((position, change));
         }
+
         let runs = stream::iter(by_partition).map(|(partition, changes)| self.run_partition(partition, changes, mode));
         let mut outcomes = runs.buffer_unordered(PARTITION_CONCURRENCY).try_concat().await?;
         outcomes.sort_unstable_by_key(|(position, _)| *position);
@@ -123,6 +126,7 @@ impl IdentityClient {
                 positions.push(position);
                 batch.push(change);
             }
+
             let of_batch = match mode {
                 Mode::Commit => self.writer.propose(partition, batch).await?,
                 Mode::Preview => match self.reader.read(partition, &IdentityQuery::Preview(batch)).await {
@@ -132,6 +136,7 @@ impl IdentityClient {
             };
             outcomes.extend(positions.into_iter().zip(of_batch));
         }
+
         Ok(outcomes)
     }
 }

@@ -46,12 +46,14 @@ impl IdentityReader {
                     Some(_) => self.read_local(partition, query).await,
                     None => self.read_remote(GroupId::partition(partition), query).await,
                 };
+
                 match reply {
                     Some(reply) => return reply,
                     None => sleep(RETRY_DELAY).await,
                 }
             }
         };
+
         timeout_at(Instant::now() + self.groups.config().claim_deadline, attempts).await.ok()
     }
 
@@ -61,6 +63,7 @@ impl IdentityReader {
         let hosted = self.groups.readable_replica_of(partition)?;
         let now = hosted.replica().now();
         let applied = hosted.replica().read();
+
         // A replica that was reopened in the meantime is back at its snapshot.
         (applied.index() >= point).then(|| match query {
             IdentityQuery::One(client_id) => IdentityReply::One(applied.state.identities.get(client_id).cloned()),
@@ -84,6 +87,7 @@ impl IdentityReader {
             applied.state.presence.record(client_id.as_str()).filter(|record| record.epoch() >= claim)?;
             Some(IdentityReply::One(applied.state.identities.get(client_id).cloned()))
         };
+
         let mut applied = hosted.replica().watch();
         let deadline = Instant::now() + CLAIM_APPLY_TIMEOUT;
         loop {

@@ -52,6 +52,7 @@ impl IdentityWriter {
                     Some(to) if to == self.groups.me() => self.propose_local(partition, changes.clone()).await,
                     Some(to) => self.propose_remote(to, group, &changes).await,
                 };
+
                 match attempt {
                     Attempt::Applied(outcomes) => return Ok(outcomes),
                     Attempt::Unknown => {
@@ -60,9 +61,11 @@ impl IdentityWriter {
                     }
                     Attempt::NotProposed(leader) => self.groups.set_leader_hint(group, leader),
                 }
+
                 sleep(RETRY_DELAY).await;
             }
         };
+
         timeout(self.groups.config().claim_deadline, attempts).await.unwrap_or(Err(IdentitiesUnavailable))
     }
 
@@ -71,6 +74,7 @@ impl IdentityWriter {
         if !hosted.handle().is_leader() {
             return Attempt::NotProposed(hosted.handle().leader());
         }
+
         let replica = hosted.replica();
         let real_time = replica.new_real_time_offset().map(|ahead_ms| MaintenanceStep::RealTime { ahead_ms });
         let entry = PartitionEntry {
@@ -84,6 +88,7 @@ impl IdentityWriter {
             identities: Some(IdentityCommand { bytes_max: IDENTITY_BYTES_MAX, changes }),
             fleets: None,
         };
+
         let Ok(bytes) = entry.encode() else { return Attempt::Unknown };
         let reply = write(hosted.handle(), bytes).await.ok().and_then(|reply| PartitionOutcome::decode(&reply).ok());
         reply.map_or(Attempt::Unknown, |outcome| Attempt::Applied(outcome.identities))

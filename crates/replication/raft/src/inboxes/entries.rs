@@ -25,6 +25,7 @@ pub(crate) async fn run(
     queue: &mut mpsc::Receiver<PendingProposal>,
 ) {
     let commit_seconds = metrics::histogram!(COMMIT_SECONDS);
+
     // Every log entry carries this leader's inbox limits until one such entry is committed, so that no message is
     // subject to a previous leader's limits.
     let mut carries_limits = true;
@@ -33,6 +34,7 @@ pub(crate) async fn run(
     loop {
         // Drop the proposals whose senders timed out, because the senders will propose them again.
         waiting.retain(|step| !step.reply.is_closed());
+
         while in_flight.len() < ENTRIES_IN_FLIGHT_MAX {
             let congested = congested_groups(hosted, &waiting);
             let steps = next_steps(&mut waiting, &congested);
@@ -43,6 +45,7 @@ pub(crate) async fn run(
             let limits_to_set = if carries_limits { Some(limits) } else { None };
             in_flight.push(commit(hosted, term, limits_to_set, steps));
         }
+
         tokio::select! {
             biased;
             Some(committed) = in_flight.next() => if let Some(latency) = committed {

@@ -39,6 +39,7 @@ pub(crate) async fn run(
                 None => while queue.recv().await.is_some() {},
             }
         };
+
         tokio::select! {
             biased;
             () = WhenWoken::new(hosted.stop.cancelled()) => return,
@@ -59,6 +60,7 @@ async fn lead(
     if hosted.replica().watch().wait_for(|position| position.term >= term).await.is_err() {
         return;
     }
+
     let entries = entries::run(hosted, term, groups.config().inbox_limits, queue);
     join4(
         entries,
@@ -134,6 +136,7 @@ fn missing_user_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxM
         }
         (revision, cluster.resources().clone())
     };
+
     Some(InboxMaintenance::SetUserLimits { revision, limits: (groups.config().compile_user_limits)(resources) })
 }
 

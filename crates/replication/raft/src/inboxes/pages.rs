@@ -27,12 +27,15 @@ pub(crate) async fn read(hosted: &HostedInboxes, asks: &[InboxReadRequest]) -> i
             // then.
             Err(_) => break,
         };
+
         bytes += page.iter().flat_map(|page| &page.items).map(item_bytes).sum::<usize>();
         pages.push(page);
+
         if bytes >= RESPONSE_BYTES_MAX || Instant::now() >= until {
             break;
         }
     }
+
     Ok(pages)
 }
 
@@ -42,11 +45,13 @@ pub(crate) async fn read_page(hosted: &HostedInboxes, ask: &InboxReadRequest) ->
     let now = hosted.replica().now();
     let look = || hosted.replica().read().state.state.read(&ask, now);
     let Some(page) = look() else { return Ok(None) };
+
     let places: Vec<LogPosition> = page.items.iter().filter_map(|item| item.message).collect();
     let messages = if places.is_empty() { Vec::new() } else { hosted.messages().fetch(&places).await? };
     if messages.iter().all(Option::is_some) {
         return attach_messages(page, messages, None).map(Some);
     }
+
     look().map(|later| attach_messages(page, messages, Some(&later))).transpose()
 }
 
@@ -75,8 +80,10 @@ fn attach_messages(
                 }
             }
         }
+
         page.items.push(Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay });
     }
+
     Ok(page)
 }
 
@@ -103,6 +110,7 @@ mod tests {
             expires_in_ms: None,
             relay: None,
         };
+
         Page { items: items.iter().map(item).collect(), next, has_more: false, missed_events: 0 }
     }
 
@@ -112,6 +120,7 @@ mod tests {
             let page = attach_messages(page(&[(4, false), (5, true)], 6), vec![None], Some(&later)).ok()?;
             Some(page.items.iter().map(|item| item.number).collect::<Vec<_>>())
         };
+
         assert_eq!(read(page(&[(4, false)], 6)), Some(vec![4]), "finished");
         assert_eq!(read(page(&[(4, false), (5, false)], 6)), Some(vec![4, 5]), "PUBREL is still owed");
         assert_eq!(read(page(&[(4, false), (5, true)], 6)), None, "still needed");

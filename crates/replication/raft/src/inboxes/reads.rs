@@ -69,6 +69,7 @@ impl InboxGroupReader {
     pub(crate) async fn read(&self, at_least: LogIndex, mut asks: Vec<InboxReadRequest>) -> Option<Vec<FetchedPage>> {
         let at_least = at_least.max(LogIndex(self.last_notified_index.load(Ordering::SeqCst)));
         asks.truncate(REQUESTS_PER_READ_MAX);
+
         if let Some(hosted) = self.local_replica_at(at_least).await
             && let Ok(Some(pages)) = timeout(READ_ATTEMPT_TIMEOUT, self.read_local_pages(&hosted, &asks)).await
         {
@@ -77,6 +78,7 @@ impl InboxGroupReader {
         let LeaderResponse::Read(pages) = self.send_to_leader(&LeaderRequest::Read { at_least, asks }).await? else {
             return None;
         };
+
         Some(pages)
     }
 
@@ -212,6 +214,7 @@ impl InboxGroupReader {
                 else {
                     return Err(LeaderCallError::Unavailable);
                 };
+
                 wait_until_applied(&hosted, LogIndex(index), READ_ATTEMPT_TIMEOUT).await?;
                 let now = hosted.replica().now();
                 let applied = hosted.replica().read();
@@ -255,6 +258,7 @@ async fn wait_for_local_changes(
     let mut positions = hosted.replica().watch();
     loop {
         let mut changed = hosted.replica().read().state.state.changes_after(node, after);
+
         // The state machine does not see Raft's internal entries, so its index can be lower than `after`.
         after = after.max(changed.through);
         changed.through = after;
@@ -285,6 +289,7 @@ mod tests {
             LeaderRequest::Query(Query::FeedOffset(PartitionId(9))),
         );
         assert_eq!(postcard::to_stdvec(&questions).unwrap(), [0, 7, 0, 1, 8, 1, 2, 3, 9]);
+
         let replies = (
             LeaderResponse::Read(vec![None]),
             LeaderResponse::Changed(ChangedAttachments { through: LogIndex(8), attachments: None }),

@@ -42,17 +42,20 @@ pub(crate) async fn run(groups: &Groups, source: InboxGroup, hosted: &HostedInbo
         has_pending: Notify::new(),
         target_offset: watch::Sender::new(0),
     };
+
     let relays: Vec<GroupRelay> = InboxGroup::all(groups.topology().partitions).map(relay).collect();
     let mut running = FuturesUnordered::new();
     for relay in &relays {
         running.push(join(relay.remove_relayed(), relay.send_batches()));
     }
+
     let mut positions = hosted.replica().watch();
     loop {
         let to_relay = hosted.replica().read().state.state.pending_relays();
         for relay in to_relay.iter().filter_map(|(target, _)| relays.get(usize::from(target.0))) {
             relay.has_pending.notify_one();
         }
+
         tokio::select! {
             biased;
             Some(_) = running.next() => {}

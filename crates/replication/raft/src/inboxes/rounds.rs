@@ -147,6 +147,7 @@ mod tests {
         let began = Instant::now();
         sleep(Duration::from_millis(at_ms)).await;
         (0..operations).for_each(|_| rounds.record_queued());
+
         let turn = rounds.join_round(false).await;
         let left = began.elapsed().as_millis();
         rounds.record_sent(&turn, operations);
@@ -176,6 +177,7 @@ mod tests {
             lane(all, 0, in_flight, took_ms).await;
             join!(lane(all, 0, 1, 1), lane(all, 1, returning, 1)).0
         };
+
         assert_eq!(waited_ms(1, 6, 1).await, 0);
         assert_eq!(waited_ms(16, 6, 11).await, 1);
         assert_eq!(waited_ms(16, 6, 10).await, 3);

@@ -62,12 +62,15 @@ impl SendQueue {
         if queue.is_closed {
             return;
         }
+
         queue.bytes += bytes + QUEUED_OVERHEAD_BYTES;
         for (spool, added) in spool_records(&operation) {
             *queue.spool_bytes.entry(spool.clone()).or_default() += added;
         }
+
         queue.waiting.push_back(PendingOperation { operation, bytes, reply });
         self.rounds.record_queued();
+
         let is_first = queue.waiting.len() == 1;
         drop(queue);
         if is_first {
@@ -226,6 +229,7 @@ fn spool_records(operation: &Operation) -> impl Iterator<Item = (&SpoolId, u64)>
         },
         _ => &[],
     };
+
     exports.iter().flat_map(|export| export.spools.iter().map(move |spool| (spool, export.record.spool_bytes())))
 }
 
@@ -261,6 +265,7 @@ mod tests {
             queue.push(Operation::Export(Box::new(exports)), oneshot::channel().0);
         }
         assert_eq!(queue.spool_bytes(), [(sink("a"), 10), (sink("b"), 20)]);
+
         queue.next_batch(2);
         assert_eq!(queue.spool_bytes(), [(sink("b"), 10)]);
     }

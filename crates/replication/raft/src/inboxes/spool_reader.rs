@@ -37,11 +37,13 @@ pub async fn read_spool(groups: &Groups, read: &SpoolRead) -> io::Result<SpoolPa
         Ok((page, _)) => return Ok(page),
         Err(error) => error,
     };
+
     let needs_repair =
         matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof);
     let mut others: Vec<NodeId> = groups.topology().names.keys().copied().filter(|node| *node != me).collect();
     others.retain(|node| groups.cluster().replica.read().state.hosts(id, *node));
     others.sort_by_key(|node| !groups.is_serving(*node));
+
     for node in others {
         match read_from(groups, node, read).await {
             Ok((page, bytes)) => {
@@ -55,6 +57,7 @@ pub async fn read_spool(groups: &Groups, read: &SpoolRead) -> io::Result<SpoolPa
             Err(remote) => error = remote,
         }
     }
+
     Err(error)
 }
 
@@ -62,6 +65,7 @@ pub async fn read_spool(groups: &Groups, read: &SpoolRead) -> io::Result<SpoolPa
 async fn read_from(groups: &Groups, node: NodeId, read: &SpoolRead) -> io::Result<(SpoolPage, Bytes)> {
     let SpoolRead { group, at_least, number, ref offsets, bytes_max } = *read;
     let available = usize::try_from(offsets.end.saturating_sub(offsets.start)).unwrap_or(usize::MAX);
+
     let damaged = || io::Error::new(io::ErrorKind::InvalidData, DamagedRecord { spool: number, offset: offsets.start });
     let mut wanted = bytes_max.clamp(EncodedRecord::HEADER_BYTES, CHUNK_BYTES_MAX).min(available);
     let mut bytes = Vec::new();
@@ -75,20 +79,24 @@ async fn read_from(groups: &Groups, node: NodeId, read: &SpoolRead) -> io::Resul
             }
             false => request.send(&**groups.mesh(), node, GroupId::inbox_group(group)).await?,
         };
+
         match chunk {
             Chunk::RemovedBefore(head) => return Ok((SpoolPage::RemovedBefore(head), Bytes::new())),
             Chunk::Bytes(LogPayload(chunk)) if chunk.is_empty() => return Err(damaged()),
             Chunk::Bytes(LogPayload(chunk)) if bytes.is_empty() => bytes = chunk.into(),
             Chunk::Bytes(LogPayload(chunk)) => bytes.extend_from_slice(&chunk),
         }
+
         let frames = decode_frames(number, offsets.start, &bytes).map_err(|_| damaged())?;
         if !frames.records.is_empty() {
             bytes.truncate(frames.records.iter().map(|record| record.spool_bytes() as usize).sum());
             return Ok((SpoolPage::Records(frames.records), bytes.into()));
         }
+
         if !(bytes.len() + 1..=available).contains(&frames.next_bytes) {
             return Err(damaged());
         }
+
         wanted = frames.next_bytes;
     }
 }

@@ -101,6 +101,7 @@ pub(crate) async fn handle_peer_request(groups: &Groups, group: InboxGroup, requ
         Ok(outcome) => outcome,
         Err(rejection) => return encode_with_header(&ReplyHeader::Err(rejection), &[]),
     };
+
     // The outcome of a maintenance command is sent in one reply, because repeating the command to fetch the rest would
     // give a different outcome.
     let chunk_bytes_max = if matches!(outcome, StepOutcome::Batch(_)) { RESPONSE_BYTES_MAX } else { usize::MAX };
@@ -129,11 +130,13 @@ mod tests {
     #[test]
     fn the_bytes_of_requests_and_replies_are_part_of_the_protocol() {
         assert_eq!(encode_with_header(&300_usize, &[9]).unwrap()[..], [6, 0xac, 2, 9]);
+
         let replies: [(ReplyHeader, &[u8]); 3] = [
             (Ok(1), &[6, 0, 1, 9]),
             (Err(LeaderCallError::Redirect(NodeId(7))), &[6, 1, 0, 7, 9]),
             (Err(LeaderCallError::Unavailable), &[6, 1, 1, 9]),
         ];
+
         for (head, bytes) in replies {
             assert_eq!(encode_with_header(&head, &[9]).unwrap(), bytes);
             assert_eq!(split_header(&Bytes::from_static(bytes)), Some((head, Bytes::from_static(&[9]))));

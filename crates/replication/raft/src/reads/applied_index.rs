@@ -19,6 +19,7 @@ pub(crate) async fn applied_index(
     if node == groups.me() {
         return Ok(groups.readable_replica_of(partition).map(|hosted| hosted.replica().read().index()));
     }
+
     let request = Bytes::from(ReadFeedRequest { from_now: true, ..ReadFeedRequest::default() }.encode_to_vec());
     let group = GroupId::partition(partition);
     match groups.mesh().call(node, Kind::ReadFeed as u32, group.0, 0, request, REQUEST_TIMEOUT).await {

@@ -70,14 +70,19 @@ mod tests {
         let pace = BatchPacing::default();
         assert!(pace.begin_request().now_or_never().is_some(), "no request is in flight");
         assert!(pace.begin_request().now_or_never().is_some(), "they came at once");
+
         pace.finish_request();
         tokio::time::advance(CONCURRENT_START_WINDOW * 2).await;
+
         let second = pace.begin_request();
         tokio::pin!(second);
         assert!(second.as_mut().now_or_never().is_none());
+
         pace.finish_request();
         assert!(second.now_or_never().is_some(), "the first has ended");
+
         tokio::time::advance(CONCURRENT_START_WINDOW * 2).await;
+
         // The second is under way and never ends: a third waits for a moment only.
         tokio::time::timeout(PACING_DELAY_MAX * 2, pace.begin_request()).await.unwrap_or_else(|_| panic!("held up"));
     }

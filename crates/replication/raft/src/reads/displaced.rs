@@ -59,6 +59,7 @@ pub(crate) fn handle_peer_request(groups: &Groups, ended: &ClaimEnded) -> Result
         .into_iter()
         .find(|reason| wire_number(*reason) == ended.kind)
         .ok_or("unknown reason for the end of a claim")?;
+
     groups.connections.claim_ended(&client_id, Epoch(ended.epoch), reason);
     Ok(Bytes::new())
 }

@@ -40,13 +40,16 @@ pub(crate) fn page(partition: &Partition, selection: &ClientSelection) -> LastTr
         if client_id.as_str() == FLEET_SUBJECT {
             alerts.extend(partition.fleets.announced_fleet_alerts(&directory));
         }
+
         let mut entries: Vec<_> = alerts.into_iter().map(|alert| Some(entry(partition, client_id, alert))).collect();
         if entries.is_empty() && (visited == SCANNED_DEVICES_MAX || matches!(selection, ClientSelection::Listed(_))) {
             entries.push(None);
         }
+
         bytes += entries.len() * client_id.as_str().len();
         clients.extend(entries.into_iter().map(|entry| (client_id.clone(), entry)));
     }
+
     let feed_end = partition.presence.feed().last_position();
     LastTransitions { clients, is_complete: visited == selected.len(), feed_end }
 }

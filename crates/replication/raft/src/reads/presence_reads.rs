@@ -183,6 +183,7 @@ impl PresenceReads {
                     self.groups.set_leader_hint(group, Some(target));
                     return Ok(response);
                 }
+
                 self.groups.set_leader_hint(group, None);
             }
 
@@ -259,6 +260,7 @@ impl PresenceReads {
                 }
             }
         }
+
         unconfirmed
     }
 

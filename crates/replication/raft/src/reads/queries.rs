@@ -173,11 +173,13 @@ async fn query_all_in_tasks(
         let reads = reads.clone();
         tasks.spawn(async move { (partition, reads.query(partition, query).await) });
     }
+
     let mut responses = BTreeMap::new();
     while let Some(joined) = tasks.join_next().await {
         let (partition, response) = joined.map_err(|_| StatusError::NotReady)?;
         responses.insert(partition, response?);
     }
+
     Ok(responses)
 }
 
@@ -290,6 +292,7 @@ impl PresenceQueries for Queries {
         self.groups.check_queries_allowed()?;
         let mut ranking = Ranking::new(window);
         let partition_count = self.groups.topology().partitions;
+
         // One step at a time, so that a search never occupies more than one thread of the cluster.
         for partition in 0..partition_count {
             let mut after = None;
@@ -299,14 +302,18 @@ impl PresenceQueries for Queries {
                 let PartitionQueryResult::Found(found, resume_after) = response.result else {
                     return Err(StatusError::NoQuorum);
                 };
+
                 ranking.merge(found);
                 after = resume_after;
+
                 if after.is_none() {
                     break;
                 }
+
                 tokio::task::yield_now().await;
             }
         }
+
         Ok(ranking.into_page())
     }
 
@@ -384,6 +391,7 @@ mod tests {
                 assert!(from.values().all(|count| *count <= share), "{limit} of {partitions}: {from:?}, not {share}");
             }
         }
+
         assert_eq!((share_of_page(1, 6), share_of_page(64, 6), share_of_page(1000, 1)), (1, 64, 1000));
         assert!(share_of_page(1000, 6) < 250);
     }

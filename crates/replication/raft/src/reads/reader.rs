@@ -106,6 +106,7 @@ impl Reader {
             pacing: BatchPacing::default(),
             earlier_points: parking_lot::Mutex::default(),
         });
+
         let (submissions, queue) = mpsc::channel(QUERIES_WAITING_MAX);
         inner.tasks.spawn(inner.stop.clone().run_until_cancelled_owned(Arc::clone(&inner).route_submissions(queue)));
         Reader { inner, submissions, capacity: Arc::new(Semaphore::new(QUERIES_WAITING_MAX)) }
@@ -195,6 +196,7 @@ impl Reader {
             may_forward,
             span: trace::current_span(),
         }]);
+
         match tokio::time::timeout_at(deadline, response).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(StatusError::NotReady),
@@ -373,10 +375,12 @@ impl Inner {
         if !Mutant::ReadPointReused.is_on() {
             return result;
         }
+
         let mut earlier = self.earlier_points.lock();
         if matches!(result, ReadPointResult::Point { .. }) {
             earlier.insert(partition, result);
         }
+
         earlier.get(&partition).copied().unwrap_or(result)
     }
 
@@ -553,6 +557,7 @@ impl Inner {
         if queries.is_empty() {
             return;
         }
+
         let inner = Arc::clone(self);
         self.tasks.spawn(async move {
             tokio::time::sleep(RETRY_DELAY).await;

@@ -146,6 +146,7 @@ mod tests {
         let mut first = register(&clients, &client("a"));
         let mut second = register(&clients, &client("a"));
         let mut other = register(&clients, &client("b"));
+
         wake(&clients, |id| id.as_str() == "a");
         assert!(first.changed().now_or_never().is_some() && second.changed().now_or_never().is_some());
         assert!(first.changed().now_or_never().is_none(), "one change wakes once");
@@ -160,6 +161,7 @@ mod tests {
         drop(first);
         wake(&clients, |_| true);
         assert!(second.changed().now_or_never().is_some());
+
         drop(second);
         assert!(clients.lock().is_empty());
     }

@@ -38,6 +38,7 @@ pub(crate) fn read_point_reply(queries: &[ReadPointQuery], answers: &[ReadPointR
             }),
         })
         .collect();
+
     ReadPointReply { answers }
 }
 

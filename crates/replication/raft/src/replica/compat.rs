@@ -21,9 +21,11 @@ pub(super) fn encode_partition(
     if let Some(sessions) = presence.session_epochs() {
         return payload::encode_as(formats::INBOXES, &(whole, sessions));
     }
+
     if !presence.real_time().is_empty() {
         return payload::encode_as(formats::REAL_TIME, &whole);
     }
+
     let of_restore = if restore.is_some() { formats::RESTORES } else { FORMAT_VERSION };
     let version = presence.format_version().max(of_restore);
     payload::encode_with_tails(version, presence, (!retained.is_untouched(), retained), restore)
@@ -59,13 +61,16 @@ pub(super) fn encode_cluster(state: &ClusterState) -> Result<Vec<u8>, PayloadErr
         let whole = (state, state.access(), state.restore(), state.liveness(), state.real_time());
         return payload::encode_as(formats::REAL_TIME, &whole);
     }
+
     if !state.liveness().is_unused() {
         let whole = (state, state.access(), state.restore(), state.liveness());
         return payload::encode_as(formats::LIVENESS, &whole);
     }
+
     if state.access().is_unused() && state.restore().is_none() {
         return payload::encode(state);
     }
+
     let version = if state.restore().is_some() { formats::RESTORES } else { formats::ACCESS_RULES };
     payload::encode_with_tails(version, state, (true, state.access()), state.restore())
 }

@@ -63,6 +63,7 @@ impl Directory for PartitionDirectory<'_> {
         let recorded = self.presence.clients_from(start).take(limit);
         let mut clients = Vec::with_capacity(limit);
         clients.extend(recorded.map(|(client_id, record)| (client_id, connection_of(client_id, record))));
+
         let records = clients.len();
         clients.extend(self.identities.client_ids_from(start).take(limit).map(|client_id| (client_id, None)));
         if clients.len() > records {
@@ -71,6 +72,7 @@ impl Directory for PartitionDirectory<'_> {
             clients.dedup_by_key(|(client_id, _)| *client_id);
             clients.truncate(limit);
         }
+
         clients
     }
 
@@ -89,18 +91,21 @@ impl Partition {
         if !self.fleets.is_active() {
             return self.presence.apply(index, command);
         }
+
         let mut changed = Vec::new();
         for step in &command.housekeeping {
             if let MaintenanceStep::AdoptInbox(inbox) = step {
                 changed.push(inbox.client_id.clone());
             }
         }
+
         let mut keeps = |client_id: &ClientId, record: &Record| {
             let properties = self.identities.get(client_id).map(|identity| &*identity.properties);
             let is_kept = is_device(client_id) && self.fleets.keeps(client_id, record.username(), properties);
             changed.extend((!is_kept).then(|| client_id.clone()));
             is_kept
         };
+
         self.presence.start_observing();
         let outcomes = self.presence.apply_keeping(index, command, &mut keeps);
         self.update_fleets(&changed);
@@ -117,6 +122,7 @@ impl Partition {
                 Connection { user: details.username(), epoch: *epoch, owner: *owner, since, ended: *ended };
             transitions.extend(is_device(client_id).then_some((client_id, connection)));
         }
+
         self.change_fleets(|fleets, cx| {
             fleets.observe(&transitions, cx);
             changed.iter().for_each(|client_id| fleets.refresh(client_id, cx));
@@ -135,9 +141,11 @@ impl Partition {
                 self.presence.append_alert(&subject, encode_alert_change(&change));
             }
         }
+
         if let Some(offline_since) = oldest_released {
             self.presence.release_records(offline_since);
         }
+
         result
     }
 }

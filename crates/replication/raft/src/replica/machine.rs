@@ -73,6 +73,7 @@ impl RaftStateMachine<TypeConfig> for ReplicaStateMachine {
                 run_blocking(move || spools.flush()).await??;
             }
         }
+
         Ok(())
     }
 
@@ -192,15 +193,18 @@ mod tests {
         let replica = Arc::new(Replica::new(state));
         let mut machine = ReplicaStateMachine::new(replica.clone(), Arc::new(Discarded));
         let mut builder = machine.get_snapshot_builder().await;
+
         let apply = async {
             started.notified().await;
             let entry = Entry::new_blank(LogId::new(LeaderId::new(1, 1).to_committed(), 7));
             let mut applying = pin!(machine.apply(stream::iter([Ok((entry, None))])));
             assert!((&mut applying).now_or_never().is_none());
             assert_eq!(replica.read().index(), LogIndex(0));
+
             drop(finish);
             applying.await.unwrap();
         };
+
         let (snapshot, ()) = tokio::join!(builder.build_snapshot(), apply);
         assert_eq!(snapshot.unwrap().meta.last_log_id, None);
         assert_eq!(replica.read().index(), LogIndex(7));

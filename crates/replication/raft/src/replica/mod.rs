@@ -238,10 +238,13 @@ impl<S: ReplicatedState> AnyReplica for Replica<S> {
                 let command = S::decode_command(bytes.as_ref()).map_err(io::Error::other)?;
                 let mut applied = self.applied.write();
                 let outcome = applied.state.apply(LogIndex(log_id.index), command);
+
                 if is_awaited || Mutant::LossesReportedByEveryReplica.is_on() {
                     applied.state.report_effects();
                 }
+
                 applied.last = Some(log_id);
+
                 let time = applied.state.time();
                 self.real_time_ahead_ms.store(applied.state.real_time().offset_ms(), Ordering::Relaxed);
                 drop(applied);
@@ -260,6 +263,7 @@ impl<S: ReplicatedState> AnyReplica for Replica<S> {
                 Vec::new()
             }
         };
+
         self.publish_position(Some(&log_id));
         Ok(outcome)
     }
@@ -278,6 +282,7 @@ impl<S: ReplicatedState> AnyReplica for Replica<S> {
         let last = applied.last;
         let membership = applied.membership.clone();
         *self.growth.lock() = LogGrowth::default();
+
         let encoded = match applied.state.encode_later() {
             Some(encode) => {
                 drop((applied, encoding));
@@ -285,6 +290,7 @@ impl<S: ReplicatedState> AnyReplica for Replica<S> {
             }
             None => applied.state.encode(),
         };
+
         let bytes = encoded.map_err(io::Error::other)?;
         self.growth.lock().snapshot_bytes = bytes.len() as u64;
         Ok((last, membership, bytes))
@@ -294,6 +300,7 @@ impl<S: ReplicatedState> AnyReplica for Replica<S> {
         let state = S::decode(bytes).map_err(io::Error::other)?;
         self.clock.record_applied(state.time());
         self.real_time_ahead_ms.store(state.real_time().offset_ms(), Ordering::Relaxed);
+
         {
             let mut applied = self.applied.write();
             applied.state.replace(state);
@@ -301,6 +308,7 @@ impl<S: ReplicatedState> AnyReplica for Replica<S> {
             applied.membership = membership;
             applied.restore_count += 1;
         }
+
         *self.growth.lock() = LogGrowth { snapshot_bytes: bytes.len() as u64, ..LogGrowth::default() };
         self.publish_position(last.as_ref());
         Ok(())

@@ -97,6 +97,7 @@ impl Partition {
             changed.extend(command.changes.iter().map(|(client_id, _)| client_id.clone()));
             self.presence.start_observing();
         }
+
         let applied = self.identities.apply(now.unix_ms(), command);
         applied.revoked.iter().for_each(|client_id| self.presence.kick(client_id));
         self.update_fleets(&changed);
@@ -138,6 +139,7 @@ impl PartitionOutcome {
             let ((presence, retained, restore, identities), fleets) = payload::decode_body_with_tail(body)?;
             return Ok(PartitionOutcome { presence, retained, restore, identities, fleets });
         }
+
         let (presence, retained, restore) = payload::decode_body_with_tails(body)?;
         Ok(PartitionOutcome {
             presence,
@@ -178,33 +180,41 @@ impl ReplicatedState for Partition {
         let whole = (&self.presence, &self.retained, &self.restore_progress, self.presence.real_time());
         let mut sections = Vec::new();
         let mut version = formats::SNAPSHOT_SECTIONS;
+
         if !self.identities.is_empty() {
             sections.push(Section::Identities(Cow::Borrowed(&self.identities)));
         }
+
         if self.retained.versions.generation() > 0 {
             sections.push(Section::RetainedVersions(Cow::Borrowed(&self.retained.versions)));
             version = formats::RETAINED_VERSIONS;
         }
+
         if self.presence.watches().is_active() {
             sections.push(Section::Watches(Cow::Borrowed(self.presence.watches())));
             sections.extend(self.presence.stored_revocations().map(Section::Revocations));
             version = formats::SCALE_OUT;
         }
+
         if self.presence.takeover_wills().is_active() {
             sections.push(Section::TakeoverWills(Box::new(Cow::Borrowed(self.presence.takeover_wills()))));
             version = formats::SCALE_OUT;
         }
+
         if !self.fleets.is_unused() {
             sections.push(Section::Fleets(Box::new(Cow::Borrowed(&self.fleets))));
             version = formats::FLEETS;
         }
+
         if !self.retained.writers.is_empty() {
             sections.push(Section::RetainedWriters(Cow::Borrowed(&self.retained.writers)));
             version = formats::RETAINED_WRITE_ORDER;
         }
+
         if sections.is_empty() {
             return compat::encode_partition(&self.presence, &self.retained, self.restore_progress.as_ref());
         }
+
         payload::encode_as(version, &(whole, self.presence.session_epochs(), sections))
     }
 
@@ -213,11 +223,13 @@ impl ReplicatedState for Partition {
             (formats::SNAPSHOT_SECTIONS.., body) => payload::decode_body::<(PartitionHead<_>, Vec<Section<'_>>)>(body)?,
             (version, body) => (compat::decode_partition(version, body)?, Vec::new()),
         };
+
         let (mut presence, retained, restore_progress, real_time, sessions) = head;
         if let Some(sessions) = sessions {
             let mismatch = || PayloadError::Malformed("records and sessions differ in number".to_owned());
             presence = presence.with_session_epochs(sessions).ok_or_else(mismatch)?;
         }
+
         let mut partition = Partition {
             presence: presence.with_real_time(real_time).with_shared_details().with_revoked_claims_rebuilt(),
             retained,
@@ -225,6 +237,7 @@ impl ReplicatedState for Partition {
             identities: IdentityState::default(),
             fleets: FleetState::default(),
         };
+
         for section in sections {
             match section {
                 Section::Identities(identities) => partition.identities = identities.into_owned(),
@@ -236,6 +249,7 @@ impl ReplicatedState for Partition {
                 Section::TakeoverWills(wills) => partition.presence.set_takeover_wills(Cow::into_owned(*wills)),
             }
         }
+
         Ok(partition)
     }
 
@@ -256,6 +270,7 @@ impl ReplicatedState for Partition {
             let version = of_presence.max(if fleets.is_some() { formats::FLEETS } else { formats::IDENTITIES });
             return payload::encode_with_tail_as(version, &(presence, retained, restore, identities), fleets.as_ref());
         }
+
         let retained = (!outcome.retained.is_empty(), &outcome.retained);
         let of_restore = if outcome.restore.is_some() { formats::RESTORES } else { FORMAT_VERSION };
         let version = of_presence.max(of_restore);

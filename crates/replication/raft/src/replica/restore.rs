@@ -75,6 +75,7 @@ impl Partition {
             None if !is_empty => return RestoreOutcome::NotEmpty,
             _ => PartitionRestore { backup: part.backup, next: 0, done: false },
         };
+
         if !progress.done && part.number == progress.next {
             if part.number > 0 {
                 self.presence.restore(part.last_epoch, part.clients);
@@ -83,10 +84,12 @@ impl Partition {
                     self.fleets.refresh_all();
                 }
             }
+
             progress.next += 1;
             progress.done = part.last;
             self.restore_progress = Some(progress);
         }
+
         RestoreOutcome::Progress { next: progress.next, done: progress.done }
     }
 }

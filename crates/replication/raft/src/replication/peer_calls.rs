@@ -61,6 +61,7 @@ impl Replication {
                         .as_partition()
                         .and_then(|p| self.groups.replica_of(p))
                         .ok_or_else(|| format!("group {} has no replica here", call.group))?;
+
                     let batch = payload::decode(&request.command).map_err(|e| e.to_string())?;
                     encode_response(&encode_retained_reply(hosted.proposer.propose_retained(batch).await))
                 }
@@ -116,15 +117,18 @@ impl Replication {
             if let Some(taken) = self.state_reads.try_receive_state(head, data.clone()) {
                 return taken;
             }
+
             if GroupId(group).as_inbox_group().is_none() {
                 return self.handle(group)?.receive_snapshot(head, data).await;
             }
+
             let hosted = self.local_inbox_replica(group)?;
             let _turn = self
                 .inbox_snapshot_permits
                 .try_acquire()
                 .map_err(|_| "too many inbox group snapshots are being received; retry later")?;
             let receiving = hosted.messages().receive_snapshot(hosted.handle(), &**self.groups.mesh(), head, data);
+
             // Stop receiving when the replica is closed: its data is then erased, so it must not store any more
             // messages.
             hosted.stop.run_until_cancelled(receiving).await.ok_or("the replica has been closed")?
@@ -136,10 +140,12 @@ impl Replication {
         if request.client_ids.len() > STATUS_IDS_MAX {
             return Err(format!("more than {STATUS_IDS_MAX} ids in one request"));
         }
+
         let client_ids = request.client_ids.iter().map(|id| {
             // The query is never forwarded again, which prevents loops.
             ClientId::new(id).ok().filter(|id| self.groups.readable_replica_of(self.groups.partition_of(id)).is_some())
         });
+
         let answers = self.reader.statuses(client_ids.collect()).await;
         let topology = self.groups.topology();
         let answers = answers
@@ -156,6 +162,7 @@ impl Replication {
                 }),
             })
             .collect();
+
         Ok(StatusReply { answers })
     }
 

@@ -76,6 +76,7 @@ impl RetainedClient {
                 (sender, Arc::default())
             })
             .collect();
+
         let permits = queues.iter().map(|_| Arc::new(Semaphore::new(RETAINED_WAITING_MAX))).collect();
         let (probes, run) = self.prober.clone().open();
         tasks.spawn(stop.clone().run_until_cancelled_owned(run));
@@ -199,9 +200,11 @@ impl RetainedClient {
             let listing = self.reader.read_listing(partition, selection, from, 0).await?;
             count += listing.count;
             from = listing.next;
+
             if from.is_none() {
                 return Some(count);
             }
+
             tokio::task::yield_now().await;
         }
     }
@@ -240,6 +243,7 @@ impl RetainedStore for RetainedClient {
         let operation = self.prepare_write(&message, publisher)?;
         let partition = self.partition_of(&message.topic);
         let permits = self.serving.load().as_ref().and_then(|term| term.permits.get(usize::from(partition.0)).cloned());
+
         // The caller must be able to tell a full queue from a task that yields.
         let permit = tokio::task::unconstrained(permits.ok_or(RetainError::NotServing)?.acquire_owned()).await;
         let (reply, outcome) = oneshot::channel();
@@ -273,6 +277,7 @@ impl RetainedStore for RetainedClient {
         if from.is_none() {
             join_all(partitions.iter().map(|partition| self.wait_for_earlier_changes(*partition))).await;
         }
+
         let share = limit.min(2 * limit / partitions.len().max(1) + LIST_SHARE_MARGIN);
         let mut merged = RetainedListing::default();
         for some in partitions.chunks(CONCURRENT_READS_MAX) {
@@ -284,6 +289,7 @@ impl RetainedStore for RetainedClient {
                 merged.merge(listing.ok_or(RetainedReadError::NoQuorum)?, limit, LIST_PAYLOAD_BYTES_MAX);
             }
         }
+
         Ok(merged)
     }
 
@@ -306,15 +312,18 @@ impl RetainedStore for RetainedClient {
 
     async fn candidate_partitions(&self, filter: &str) -> Option<Vec<PartitionId>> {
         let is_remote = |p| self.groups.readable_replica_of(PartitionId(p)).is_none();
+
         // A node with all replicas sends its filters nowhere.
         if !filter.contains(['+', '#']) || !(0..self.groups.topology().partitions).any(is_remote) {
             return None;
         }
+
         let serving = self.serving.load_full()?;
         let probe = async {
             self.flush(None).await;
             serving.probes.probe(filter).await
         };
+
         tokio::time::timeout(PROBE_TIMEOUT, probe).await.ok()?
     }
 
@@ -325,9 +334,11 @@ impl RetainedStore for RetainedClient {
         if partition.0 >= partitions {
             return Ok(RetainedPage::default());
         }
+
         if from.within.is_none() {
             self.wait_for_earlier_changes(partition).await;
         }
+
         let page = self.reader.read_page(partition, filter, from.within).await.ok_or(RetainedReadError::NoQuorum)?;
         let following = PartitionId(partition.0 + 1);
         let next = match page.next {
@@ -335,6 +346,7 @@ impl RetainedStore for RetainedClient {
             None if one || following.0 >= partitions => None,
             None => Some(RetainedPosition { partition: following, within: None }),
         };
+
         let recent = page.recent.iter().map(|one| (one.index as usize, Duration::from_millis(one.age_ms.into())));
         Ok(RetainedPage { messages: page.messages, next, recent: recent.collect() })
     }

@@ -33,6 +33,7 @@ impl PendingChanges {
             // No query waits for a later change.
             false
         });
+
         PendingChangeGuard { number, changes: Arc::clone(self) }
     }
 
@@ -66,11 +67,14 @@ mod tests {
         let earlier = turns.register();
         let other = turns.register();
         drop(other);
+
         let query = turns.wait_for_earlier(Duration::from_secs(9));
         tokio::pin!(query);
         assert!(timeout(Duration::from_secs(1), &mut query).await.is_err(), "the first is not settled");
+
         let _later = turns.register();
         drop(earlier);
+
         let began = Instant::now();
         query.await;
         turns.wait_for_earlier(Duration::from_secs(3)).await;

@@ -71,6 +71,7 @@ impl Prober {
                 self.serve_batch(std::mem::take(&mut batch)).await;
             }
         };
+
         (ProbeQueue(sender), run)
     }
 
@@ -80,6 +81,7 @@ impl Prober {
             .partitions_by_target()
             .into_iter()
             .map(|(target, partitions)| self.probe_node(target, ProbeRequest { partitions, filters: filters.clone() }));
+
         let found: BTreeMap<PartitionId, Matches> = join_all(calls).await.into_iter().flatten().collect();
         for (index, reply) in replies.into_iter().enumerate() {
             let candidates = found.iter().filter(|(_, matches)| matches.as_ref().is_none_or(|m| m.contains(&index)));
@@ -98,6 +100,7 @@ impl Prober {
             };
             targets.entry(peer.unwrap_or(self.groups.me())).or_default().push(partition);
         }
+
         targets
     }
 
@@ -106,12 +109,14 @@ impl Prober {
             let found = self.probe_locally(&request).await;
             return request.partitions.into_iter().zip(found).collect();
         }
+
         let count = request.partitions.len();
         let found = self.call(target, &request).await.filter(|found| found.len() == count);
         let found = found.unwrap_or_else(|| vec![None; count]);
         for (partition, _) in request.partitions.iter().zip(&found).filter(|(_, matches)| matches.is_none()) {
             self.groups.set_leader_hint(GroupId::partition(*partition), None);
         }
+
         request.partitions.into_iter().zip(found).collect()
     }
 
@@ -129,12 +134,14 @@ impl Prober {
         if !timeout(READ_ATTEMPT_TIMEOUT, self.reader.catch_up(partition)).await.ok()? {
             return None;
         }
+
         let hosted = self.groups.readable_replica_of(partition)?;
         let now = hosted.replica().now();
         let may_match = |filter: &str| {
             let page = hosted.replica().read().state.retained.matching(filter, None, now, SCAN_LIMITS);
             !page.messages.is_empty() || page.next.is_some()
         };
+
         Some(filters.iter().enumerate().filter(|(_, filter)| may_match(filter)).map(|(index, _)| index).collect())
     }
 
@@ -146,9 +153,11 @@ impl Prober {
         if filters > FILTERS_MAX || partitions > usize::from(self.groups.topology().partitions) {
             return Err(format!("a probe of {filters} filters in {partitions} partitions is too large"));
         }
+
         for filter in &request.filters {
             check_topic_filter(filter).map_err(|e| e.to_string())?;
         }
+
         payload::encode(&self.probe_locally(&request).await).map(Bytes::from).map_err(|e| e.to_string())
     }
 }

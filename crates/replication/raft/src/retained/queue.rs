@@ -61,26 +61,33 @@ impl RetainedQueue {
                     n = queue.recv_many(&mut received, BATCH_OPERATIONS_MAX) => if n == 0 { break },
                 }
             }
+
             while waiting.len() + received.len() < BATCH_OPERATIONS_MAX
                 && let Ok(more) = queue.try_recv()
             {
                 received.push(more);
             }
+
             waiting.extend(received.drain(..));
+
             // Drop unsent changes whose callers have stopped waiting, so that those changes are never applied.
             waiting.retain(|queued| queued.reply.as_ref().is_none_or(|reply| !reply.is_closed()));
+
             let operations = next_batch(&waiting);
             if operations.is_empty() {
                 continue;
             }
+
             let count = operations.len();
             number += 1;
+
             let batch = RetainedBatch { source: self.source, number, operations };
             let outcomes = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
                 outcomes = self.propose_with_retry(&batch) => outcomes,
             };
+
             for (queued, outcome) in waiting.drain(..count).zip(outcomes) {
                 complete_change(queued, outcome);
             }
@@ -95,6 +102,7 @@ impl RetainedQueue {
         let Ok(encoded) = payload::encode(batch).map(Bytes::from) else {
             return vec![RetainedOutcome::Superseded; count];
         };
+
         let mut target = None;
         loop {
             let to = target.take().or_else(|| self.groups.request_target(group));
@@ -102,6 +110,7 @@ impl RetainedQueue {
                 None => Err(ProposeResult::Unavailable),
                 Some(to) => self.propose(to, batch, &encoded).await,
             };
+
             match answer {
                 Ok(outcomes) if outcomes.len() == count => {
                     self.groups.set_leader_hint(group, to);
@@ -130,6 +139,7 @@ impl RetainedQueue {
                 .await
                 .unwrap_or(Err(ProposeResult::Unavailable));
         }
+
         let request = Bytes::from(ProposeRequest { hops: FORWARD_HOPS_MAX, command: encoded.clone() }.encode_to_vec());
         let group = GroupId::partition(self.partition).0;
         match self
@@ -174,6 +184,7 @@ fn next_batch(waiting: &VecDeque<QueuedRetained>) -> Vec<RetainedOperation> {
         bytes += retained_bytes(&queued.operation);
         operations.push(queued.operation.clone());
     }
+
     operations
 }
 
@@ -189,11 +200,13 @@ fn complete_change(queued: QueuedRetained, outcome: RetainedOutcome) {
                 ?refusal,
                 "a message was not retained because a limit is reached"
             );
+
             metrics::counter!(crate::metrics::RETAINED_REFUSED).increment(1);
             Err(RetainError::LimitReached)
         }
         RetainedOutcome::Superseded => Err(RetainError::NotServing),
     };
+
     drop(queued.pending_guard);
     if let Some(reply) = queued.reply {
         let _ = reply.send(result);

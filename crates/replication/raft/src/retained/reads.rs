@@ -55,6 +55,7 @@ impl RetainedReader {
                 .read_local(partition, |state, now| state.matching(filter, from.as_ref(), now, PAGE_LIMITS))
                 .await;
         }
+
         let (page, recent, _) =
             self.read_remote(partition, PageRequest { filter: filter.to_owned(), from }, None).await?;
         Some(Page { recent: recent.unwrap_or_default(), ..page })
@@ -73,6 +74,7 @@ impl RetainedReader {
                 .read_local(partition, |state, now| state.list(selection, from.as_ref(), now, list_limits(limit)))
                 .await;
         }
+
         let query = PageRequest { filter: selection.filter.to_owned(), from };
         let list = ListRequest { prefix: selection.prefix.to_owned(), limit };
         let (page, _, listing) = self.read_remote(partition, query, Some(list)).await?;
@@ -98,10 +100,13 @@ impl RetainedReader {
                 {
                     return Some(reply);
                 }
+
                 self.groups.set_leader_hint(group, None);
             }
+
             tokio::time::sleep(RETRY_DELAY).await;
         }
+
         None
     }
 
@@ -114,6 +119,7 @@ impl RetainedReader {
         if !self.reader.catch_up(partition).await {
             return None;
         }
+
         let hosted = self.groups.readable_replica_of(partition)?;
         let replica = hosted.replica();
         let now = replica.now();
@@ -126,6 +132,7 @@ impl RetainedReader {
         let (PageRequest { filter, from }, list) =
             payload::decode_with_tail::<PageRequest, ListRequest>(request).map_err(|e| e.to_string())?;
         rollcall_types::check_topic_filter(&filter).map_err(|e| e.to_string())?;
+
         let read = self.read_local(partition, |state, now| match &list {
             None => (state.matching(&filter, from.as_ref(), now, PAGE_LIMITS), None),
             Some(list) => {
@@ -133,6 +140,7 @@ impl RetainedReader {
                 (Page::default(), Some(state.list(selection, from.as_ref(), now, list_limits(list.limit))))
             }
         });
+
         let (page, listing) =
             read.await.ok_or("this node has no replica of the partition, or did not get a read point in time")?;
         let recent = (!page.recent.is_empty(), &page.recent);

@@ -60,12 +60,14 @@ impl ClusterClient {
                     Some(to) if to == self.groups.me() => self.propose_local(change.clone()).await,
                     Some(to) => self.propose_remote(to, change, until).await,
                 };
+
                 match tried {
                     AttemptResult::Outcome(outcome) => return Ok(outcome),
                     AttemptResult::Redirect(leader) if Some(leader) != to => target = Some(leader),
                     AttemptResult::Redirect(_) | AttemptResult::Unavailable => tokio::time::sleep(RETRY_DELAY).await,
                 }
             }
+
             Err(ChangeError::Unavailable)
         })
     }
@@ -96,9 +98,11 @@ impl ClusterClient {
                 _ => AttemptResult::Unavailable,
             };
         }
+
         if !self.is_allowed_format(&change) {
             return AttemptResult::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
         }
+
         let at = group.replica.now();
         let Ok(bytes) = encode_command(ClusterCommand { at, change }) else { return AttemptResult::Unavailable };
         match tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, write(&group.handle, bytes)).await {
@@ -148,6 +152,7 @@ impl ClusterClient {
             AttemptResult::Redirect(leader) => propose_reply::Answer::LeaderHint(leader.0),
             AttemptResult::Unavailable => propose_reply::Answer::Unavailable(String::new()),
         };
+
         Ok(ProposeReply { answer: Some(answer) })
     }
 }

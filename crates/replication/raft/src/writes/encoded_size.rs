@@ -108,6 +108,7 @@ mod tests {
                 },
             },
         };
+
         let claim = ClaimDetails {
             client_id: ClientId::new(&"i".repeat(65_535)).unwrap(),
             username: "u".repeat(100),
@@ -119,6 +120,7 @@ mod tests {
             bind_account: true,
             will: Some(will),
         };
+
         let client_id = claim.client_id.clone();
         let bare = ClaimDetails { will: None, client_id: ClientId::new("a").unwrap(), ..claim.clone() };
         let release = Operation::Release { client_id, epoch: Epoch(u64::MAX), reason: DisconnectReason::NodeLost };

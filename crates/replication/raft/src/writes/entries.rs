@@ -197,9 +197,11 @@ impl EntryReplies {
         for (reply, outcomes) in self.presence.into_iter().zip(outcome.presence) {
             let _ = reply.send(ProposeResult::Outcomes(outcomes));
         }
+
         for (reply, outcomes) in self.retained.into_iter().zip(outcome.retained) {
             let _ = reply.send(Ok(outcomes));
         }
+
         for reply in self.maintenance {
             let _ = reply.send(ProposeResult::Outcomes(Vec::new()));
         }

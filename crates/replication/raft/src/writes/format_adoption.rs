@@ -67,6 +67,7 @@ pub(crate) async fn run(groups: Arc<Groups>, cluster: Arc<ClusterClient>) {
             () = propose_while_leader(&groups, &cluster, version, &mut leading_since) => {}
         }
     }
+
     tracing::info!(version = CLUSTER_FORMAT_VERSION, "the cluster uses the newest stored format");
 }
 
@@ -172,6 +173,7 @@ async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8, missing:
     if groups.format_version_max() < version {
         return AdoptionError::FormatNotSupported(groups.me());
     }
+
     let begun = Instant::now();
     let no_terms = BTreeMap::new();
     loop {
@@ -186,18 +188,21 @@ async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8, missing:
                 Err(why) => return why,
             }
         }
+
         if is_complete || begun.elapsed() >= NEW_MEMBER_TIMEOUT {
             let asked = members.keys().copied().collect();
             let change = match version {
                 formats::INBOXES => ClusterChange::FoundInboxes { asked },
                 _ => ClusterChange::AdoptFormat { version, asked },
             };
+
             match cluster.propose_change(&change, PROPOSE_ATTEMPT_TIMEOUT).await {
                 Ok(ClusterOutcome::Refused(_)) => return AdoptionError::Uncommitted,
                 // Wait for the entry to be applied on this node, which ends the attempt.
                 Ok(_) | Err(_) => tokio::time::sleep(ATTEMPT_INTERVAL).await,
             }
         }
+
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }

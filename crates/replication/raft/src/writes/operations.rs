@@ -207,6 +207,7 @@ impl OperationQueue {
             QueuedOperation::Claim(_, _, span, _) => Some(span),
             _ => None,
         });
+
         trace::batch_span(claim_spans, |first| {
             let partition = self.partition.0;
             tracing::info_span!(target: trace::TRACE, parent: first, "claim", partition, operations = count)
@@ -266,6 +267,7 @@ impl OperationQueue {
             let proposed = hosted.proposer.propose(batch.clone());
             return tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, proposed).await.unwrap_or(ProposeResult::Unavailable);
         }
+
         let request = Bytes::from(ProposeRequest { hops: FORWARD_HOPS_MAX, command: encoded.clone() }.encode_to_vec());
         let group = GroupId::partition(self.partition).0;
         match self.groups.mesh().call(target, Kind::Propose as u32, group, 0, request, PROPOSE_ATTEMPT_TIMEOUT).await {
@@ -297,6 +299,7 @@ pub(crate) fn encode_propose_reply(answer: ProposeResult) -> ProposeReply {
         ProposeResult::Redirect(leader) => propose_reply::Answer::LeaderHint(leader.0),
         ProposeResult::Unavailable => unavailable(),
     };
+
     ProposeReply { answer: Some(answer) }
 }
 
@@ -308,6 +311,7 @@ fn next_batch(waiting: &VecDeque<QueuedOperation>, with_history: bool) -> Vec<Op
         if bytes >= BATCH_BYTES_MAX {
             break;
         }
+
         let operation = match queued {
             QueuedOperation::Claim(details, .., exempt) => Claim {
                 details: details.clone(),
@@ -319,9 +323,11 @@ fn next_batch(waiting: &VecDeque<QueuedOperation>, with_history: bool) -> Vec<Op
             .encode(),
             QueuedOperation::Other(operation, _) => operation.clone(),
         };
+
         bytes += operation_bytes(&operation);
         operations.push(operation);
     }
+
     operations
 }
 
@@ -425,6 +431,7 @@ mod tests {
             retain: false,
             properties: MessageProperties::default(),
         };
+
         let details = ClaimDetails {
             client_id: ClientId::new("a").unwrap(),
             username: String::new(),
@@ -436,6 +443,7 @@ mod tests {
             bind_account: true,
             will: Some(Will { message, delay_s: 0 }),
         };
+
         (0..count)
             .map(|_| QueuedOperation::Claim(Box::new(details.clone()), oneshot::channel().0, Span::none(), None))
             .collect()

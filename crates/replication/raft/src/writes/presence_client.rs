@@ -84,6 +84,7 @@ impl PresenceClient {
                 outstanding: Arc::clone(&outstanding),
                 stop: stop.clone(),
             };
+
             let (sender, task) = queue.open();
             tasks.spawn(task);
             sender
@@ -128,6 +129,7 @@ impl PresenceClient {
         if deferred.is_empty() {
             tracing::warn!("cannot queue the release of a claim because the queue is full; will retry");
         }
+
         if deferred.len() < DEFERRED_RELEASES_MAX {
             deferred.entry((client_id, epoch)).or_insert(reason);
         }
@@ -173,6 +175,7 @@ impl PresenceClient {
         if owner.node == self.groups.me() || self.takeover_notifications.len() >= TAKEOVER_NOTIFY_CONCURRENCY {
             return;
         }
+
         let groups = Arc::clone(&self.groups);
         self.takeover_notifications.spawn(async move {
             let notified = notify(&groups, owner.node, &client_id, epoch, ClaimEndReason::Takeover, TAKEOVER_NOTIFY_TIMEOUT).await;
@@ -186,6 +189,7 @@ impl PresenceClient {
     fn submit(&self, client_id: &ClientId, operation: Operation) -> Result<RecordFuture, ClaimError> {
         let (reply, outcome) = oneshot::channel();
         self.enqueue(client_id, QueuedOperation::Other(operation, reply))?;
+
         let timeout = self.groups.config().claim_deadline;
         Ok(Box::pin(async move {
             match tokio::time::timeout(timeout, outcome).await {
@@ -393,6 +397,7 @@ impl PresenceStore for PresenceClient {
             let record = presence.record(client_id.as_str()).filter(|record| record.epoch() == epoch);
             record.map(|record| presence.real_time().for_display(record.connected_at()))
         });
+
         Some(LocalClaimInfo { partition, connected_at })
     }
 

@@ -77,12 +77,14 @@ impl RevocationNotifier {
             self.permits.lock().entry(target.node).or_insert_with(|| Arc::new(Semaphore::new(REQUESTS_PER_NODE_MAX))),
         );
         let _permit = permits.acquire().await;
+
         let retired = async {
             let mut position = self.groups.cluster().replica().watch();
             while !self.is_retired(target) || Mutant::FencedOwnerAwaited.is_on() {
                 let _ = position.changed().await;
             }
         };
+
         tokio::select! {
             biased;
             () = retired => {}

@@ -97,6 +97,7 @@ impl TestNode {
         self.mesh.shutdown().await;
         self.replication.shutdown().await;
         assert!(self.store.erase(group).await.unwrap());
+
         let topology = Topology::clone(&groups.topology());
         let config = groups.config().clone();
         let store = self.store.clone().into();
@@ -129,6 +130,7 @@ impl Cluster {
             former_replicas: BTreeMap::new(),
             names: ids.iter().map(|id| (*id, NodeName(format!("n{id}")))).collect(),
         };
+
         let listeners: BTreeMap<NodeId, TcpListener> =
             ids.iter().map(|id| (*id, TcpListener::bind("127.0.0.1:0").unwrap())).collect();
         let addresses: BTreeMap<NodeId, String> =
@@ -137,6 +139,7 @@ impl Cluster {
         for (id, listener) in listeners {
             nodes.insert(id, node(id, listener, &addresses, &topology).await);
         }
+
         let cluster = Cluster { nodes, topology };
         cluster.initialize().await;
         cluster
@@ -151,6 +154,7 @@ impl Cluster {
             directory: DirectoryId([id.0 as u8; 16]),
             addresses: NodeAddresses::default(),
         };
+
         let founding = ClusterBootstrap {
             cluster_id: "test-cluster".to_owned(),
             name: "test".to_owned(),
@@ -163,6 +167,7 @@ impl Cluster {
             policies: Vec::new(),
             offline_record_keep_s: 3600,
         };
+
         cluster
             .node(1)
             .replication
@@ -170,6 +175,7 @@ impl Cluster {
             .propose_change(&ClusterChange::Form(Box::new(founding)), WITHIN)
             .await
             .unwrap();
+
         cluster
     }
 
@@ -177,6 +183,7 @@ impl Cluster {
     pub(crate) async fn with_inboxes(count: u64, partitions: u16, replicas: u8) -> Cluster {
         let cluster = Cluster::formed(count, partitions, replicas).await;
         cluster.node(1).replication.adopt_serving_format().await.unwrap();
+
         for group in InboxGroup::all(partitions) {
             for node in &cluster.topology.placement[&group.placement_partition()] {
                 let replica = || cluster.nodes[node].replication.groups().readable_inbox_replica(group);
@@ -186,6 +193,7 @@ impl Cluster {
                 .await;
             }
         }
+
         cluster.serve();
         cluster
     }
@@ -197,6 +205,7 @@ impl Cluster {
                     None => self.topology.cluster_voters.clone(),
                     Some(p) => self.topology.placement[&p].iter().copied().collect(),
                 };
+
                 let first = match handle.id().as_partition() {
                     None => *self.topology.cluster_voters.first().unwrap(),
                     Some(p) => self.topology.placement[&p][0],
@@ -206,6 +215,7 @@ impl Cluster {
                 }
             }
         }
+
         for node in self.nodes.values() {
             for handle in node.replication.groups().handles() {
                 if handle.id() != GroupId::CLUSTER {
@@ -240,19 +250,23 @@ async fn node(
     let directory = DataDirectory::open(folder.path()).unwrap();
     let store = Arc::new(Store::open(&directory, StoreConfig::default()).unwrap());
     let calls = Arc::new(Calls::default());
+
     let name = topology.names[&me].clone();
     let config = MeshConfig::new(listener, addresses[&me].clone(), "test".to_owned(), name);
     let mesh = Arc::new(Mesh::start(config, calls.clone(), Arc::new(NoHello)).unwrap());
     mesh.identify(me, "test-cluster".to_owned());
+
     let mut peers = addresses.clone();
     peers.remove(&me);
     mesh.set_peers(peers);
+
     let config = GroupsConfig { retained: RETAINED_LIMITS, inbox_limits: INBOX_LIMITS, ..GroupsConfig::default() };
     let replication =
         Replication::start(me, topology.clone(), store.clone().into(), mesh.clone(), Arc::new(NoConnections), config)
             .await
             .unwrap();
     let _ = calls.0.set(Arc::clone(&replication));
+
     TestNode { replication, mesh, calls, store, _folder: folder }
 }
 

@@ -33,11 +33,14 @@ async fn a_burst_of_connects_reaches_a_node_without_a_replica_in_few_calls() {
         counted.fetch_add(u64::from(kind == Kind::ReadFeed), Ordering::Relaxed);
         None
     });
+
     for number in 0..CLAIMS {
         holder.replication.presence().claim(claim(&format!("c{number}"))).await.unwrap();
     }
+
     let received = || reader.feeds().read_cached(partition, start, CLAIMS).map_or(0, |read| read.entries.len());
     eventually("every connect has arrived", || received() == CLAIMS).await;
+
     let calls = calls.load(Ordering::Relaxed);
     let elapsed = began.elapsed();
     assert!(u128::from(calls) <= elapsed.as_millis() / 50 + 2, "{calls} calls in {elapsed:?}");

@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 async fn a_claim_on_one_node_shows_on_every_node_and_so_does_its_release() {
     let cluster = Cluster::start(3, 2, 3).await;
     cluster.serve();
+
     for text in ["VIN0000001", "VIN0000002", "a/%+ ü"] {
         let granted = cluster.node(1).replication.presence().claim(claim(text)).await.unwrap();
         for node in cluster.nodes.values() {
@@ -31,8 +32,10 @@ async fn a_claim_on_one_node_shows_on_every_node_and_so_does_its_release() {
             assert_eq!(answer.epoch, Some(granted.epoch));
             assert_eq!(answer.node.unwrap().0, "n1");
         }
+
         let presence = cluster.node(1).replication.presence();
         assert_eq!(presence.release(id(text), granted.epoch, DisconnectReason::Normal).await, Ok(true));
+
         for node in cluster.nodes.values() {
             assert!(!node.replication.presence().status(id(text)).await.unwrap().online);
         }
@@ -44,14 +47,18 @@ async fn a_claim_on_one_node_shows_on_every_node_and_so_does_its_release() {
 async fn a_claim_elsewhere_displaces_and_an_old_release_changes_nothing() {
     let cluster = Cluster::start(3, 2, 3).await;
     cluster.serve();
+
     let first = cluster.node(1).replication.presence().claim(claim("twice")).await.unwrap();
     let second = cluster.node(2).replication.presence().claim(claim("twice")).await.unwrap();
     assert!(second.epoch > first.epoch);
+
     let displaced = second.displaced.unwrap();
     assert_eq!((displaced.epoch, displaced.owner.node), (first.epoch, NodeId(1)));
+
     let released =
         cluster.node(1).replication.presence().release(id("twice"), first.epoch, DisconnectReason::Takeovered);
     assert_eq!(released.await, Ok(false));
+
     let answer = answered(cluster.node(3), "twice").await;
     assert!(answer.online);
     assert_eq!(answer.epoch, Some(second.epoch));
@@ -62,9 +69,11 @@ async fn an_abandoned_claim_is_released_automatically() {
     let cluster = Cluster::start(3, 1, 3).await;
     cluster.serve();
     let presence = cluster.node(2).replication.presence();
+
     // Polled once, so that it is queued, then dropped.
     assert!(futures_util::FutureExt::now_or_never(presence.claim(claim("gone"))).is_none());
     assert!(presence.wait_for_releases(WITHIN).await);
+
     let answer = answered(cluster.node(1), "gone").await;
     assert!(!answer.online);
     assert!(answer.epoch.is_some(), "it was claimed before it was released");
@@ -78,6 +87,7 @@ async fn without_a_quorum_there_is_no_answer_and_no_claim() {
     cluster.node(1).replication.presence().claim(claim("kept")).await.unwrap();
     cluster.node(2).stop().await;
     cluster.node(3).stop().await;
+
     let presence = cluster.node(1).replication.presence();
     let begun = Instant::now();
     assert_eq!(presence.status(id("kept")).await, Err(StatusError::NoQuorum));
@@ -100,6 +110,7 @@ async fn a_node_without_a_replica_answers_and_claims() {
             assert_eq!(answer.node.unwrap().0, format!("n{owner}"));
         }
     }
+
     let leaders: std::collections::BTreeSet<_> = (0..6)
         .map(|p| {
             let (_, node) = cluster
@@ -113,6 +124,7 @@ async fn a_node_without_a_replica_answers_and_claims() {
                         .is_some_and(|g| g.handle().is_leader())
                 })
                 .unwrap();
+
             node.replication.groups().me()
         })
         .collect();
@@ -127,6 +139,7 @@ fn will(bytes: usize) -> Will {
         retain: false,
         properties: MessageProperties::default(),
     };
+
     Will { message, delay_s: 0 }
 }
 
@@ -134,9 +147,11 @@ fn will(bytes: usize) -> Will {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_large_wills_is_spread_over_entries_that_every_part_can_carry() {
     const CLIENTS: usize = 100;
+
     let cluster = Cluster::start(3, 1, 3).await;
     cluster.serve();
     let presence = cluster.node(2).replication.presence();
+
     // 6 MiB: several entries.
     let claims = (0..CLIENTS).map(|n| {
         let details = ClaimDetails { will: Some(will(64 * 1024)), ..claim(&format!("large-{n}")) };
@@ -146,12 +161,14 @@ async fn a_burst_of_large_wills_is_spread_over_entries_that_every_part_can_carry
             }
         }
     });
+
     tokio::time::timeout(WITHIN * 3, futures_util::future::join_all(claims)).await.unwrap();
     for node in cluster.nodes.values() {
         assert!(answered(node, "large-0").await.online);
         assert!(answered(node, &format!("large-{}", CLIENTS - 1)).await.online);
         assert!(node.replication.groups().handles().iter().all(|group| group.failure().is_none()));
     }
+
     let too_large = ClaimDetails { will: Some(will(3 << 20)), ..claim("too-large") };
     assert_eq!(presence.claim(too_large).await, Err(ClaimError::TooLarge));
     assert!(!answered(cluster.node(1), "too-large").await.online);
@@ -181,9 +198,11 @@ async fn a_vote_is_granted_only_after_the_saved_term_was_raised() {
     let node = cluster.node(2);
     let handle = node.replication.groups().handle(group).unwrap();
     eventually("the replica has the log", || handle.progress().0 > 0).await;
+
     // Without a leader that renews its lease there is nothing to keep the replica from granting.
     cluster.node(1).stop().await;
     cluster.node(3).stop().await;
+
     for _ in 0..50 {
         let term = handle.saved_term() + 1;
         let call = PeerCall {
@@ -193,14 +212,17 @@ async fn a_vote_is_granted_only_after_the_saved_term_was_raised() {
             payload: vote_request(term, RaftLogId { term: term - 1, index: 1_000_000 }),
             deadline_ms: 1000,
         };
+
         let reply = node.replication.handle_peer_request(Kind::RaftVote, call).await.unwrap();
         if is_granted(&reply) {
             assert!(handle.saved_term() >= term);
             return;
         }
+
         // Within the last leader's lease a follower grants nothing: ask again a little later.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     panic!("no vote was ever granted, so nothing was shown");
 }
 
@@ -215,6 +237,7 @@ async fn a_returning_replica_learns_its_lag_from_the_leader() {
     eventually("it lacks nothing", || handle.apply_lag() == Some(0)).await;
     cluster.node(1).stop().await;
     cluster.node(3).stop().await;
+
     let term = handle.saved_term() + 1;
     let far = Some(RaftLogId { term, index: 100_000 });
     let vote = Some(RaftVote { term, node: 3, committed: true });
@@ -226,6 +249,7 @@ async fn a_returning_replica_learns_its_lag_from_the_leader() {
         payload: raft_payload(&heartbeat),
         deadline_ms: 1000,
     };
+
     node.replication.handle_peer_request(Kind::RaftAppend, call).await.unwrap();
     eventually("it lacks almost all", || handle.apply_lag().is_some_and(|behind| behind > 99_000)).await;
     assert!(handle.progress().1 < 1000, "its own log has nothing of it");

@@ -22,6 +22,7 @@ async fn states(node: &TestNode) -> Vec<(LogIndex, Bytes)> {
             }
         });
     }
+
     states
 }
 
@@ -59,26 +60,32 @@ async fn a_new_cluster_continues_from_a_restored_backup() {
             let outcome = propose(new.node(1), partition, part.clone()).await;
             assert_eq!(outcome, RestoreOutcome::Progress { next, done: part.last });
         }
+
         // Once more, from another node: nothing happens.
         let outcome = propose(new.node(2), partition, parts[0].clone()).await;
         assert_eq!(outcome, RestoreOutcome::Progress { next: parts.last().unwrap().number + 1, done: true });
+
         let other = RestorePart { backup: BackupId([8; 16]), ..parts[0].clone() };
         assert_eq!(propose(new.node(2), partition, other).await, RestoreOutcome::OtherBackup);
         assert_eq!(propose(old.node(1), partition, parts[0].clone()).await, RestoreOutcome::NotEmpty);
     }
+
     for text in &texts {
         let answer = answered(new.node(3), text).await;
         assert!(!answer.online && answer.epoch.is_some(), "{text}");
     }
     assert_eq!(found(new.node(2), "#").await, pairs(&[("plant/1", "kept")]));
+
     // Fenced incarnations bring nothing any more; the next ones go on above all epochs.
     for (id, node) in &new.nodes {
         let owner = rollcall_types::Owner { node: *id, incarnation: Incarnation(2) };
         node.replication.presence().start_serving(owner);
     }
+
     let again = new.node(1).replication.presence().claim(claim("device-0")).await.unwrap();
     assert!(again.epoch.0 > last && again.displaced.is_none(), "{} after {last}", again.epoch);
     assert!(answered(new.node(3), "device-0").await.online);
+
     for node in new.nodes.values() {
         assert!(node.replication.groups().handles().iter().all(|group| group.failure().is_none()));
     }

@@ -40,6 +40,7 @@ pub(crate) async fn found(node: &TestNode, filter: &str) -> Vec<(String, String)
             Err(error) => assert!(Instant::now() < until, "no answer: {error}"),
         }
     }
+
     found.sort();
     found
 }
@@ -52,17 +53,20 @@ pub(crate) fn pairs(expected: &[(&str, &str)]) -> Vec<(String, String)> {
 async fn a_retained_message_is_readable_on_nodes_with_and_without_a_replica() {
     let cluster = Cluster::start(4, 6, 3).await;
     cluster.serve();
+
     let topics: Vec<String> = (0..12).map(|n| format!("plant/{n}/state")).collect();
     for (n, topic) in topics.iter().enumerate() {
         keep(cluster.node(1 + n as u64 % 4), topic, "old").await;
         keep(cluster.node(1 + (n + 1) as u64 % 4), topic, topic).await;
     }
+
     let until = Instant::now() + WITHIN;
     for node in cluster.nodes.values() {
         loop {
             keep(cluster.node(2), "plant/0/other", "x").await;
             let page =
                 node.replication.retained().matching("plant/0/other", RetainedPosition::default()).await.unwrap();
+
             // A busy machine may take longer than a moment.
             match page.recent[..] {
                 [(place, _)] => break assert_eq!(place, 0),
@@ -70,6 +74,7 @@ async fn a_retained_message_is_readable_on_nodes_with_and_without_a_replica() {
             }
         }
     }
+
     let selection = TopicSelection { filter: "+/+/state", prefix: "plant/1" };
     for node in cluster.nodes.values() {
         let listing = node.replication.retained().list(selection, None, 2).await.unwrap();
@@ -77,6 +82,7 @@ async fn a_retained_message_is_readable_on_nodes_with_and_without_a_replica() {
         assert_eq!(listed, ["plant/1/state", "plant/10/state"]);
         assert_eq!(node.replication.retained().count_selected(selection).await, Ok(3));
     }
+
     let mut expected: Vec<_> = topics.iter().map(|topic| (topic.clone(), topic.clone())).collect();
     expected.sort();
     for node in cluster.nodes.values() {
@@ -87,6 +93,7 @@ async fn a_retained_message_is_readable_on_nodes_with_and_without_a_replica() {
         );
         assert_eq!(found(node, "plant/3/state").await, pairs(&[("plant/3/state", "plant/3/state")]));
     }
+
     keep(cluster.node(3), "plant/0/other", "").await;
     for node in cluster.nodes.values() {
         assert_eq!(found(node, "plant/0/#").await, pairs(&[("plant/0/state", "plant/0/state")]), "cleared");
@@ -97,16 +104,20 @@ async fn a_retained_message_is_readable_on_nodes_with_and_without_a_replica() {
 async fn a_retained_message_survives_a_node_loss_and_reads_need_a_quorum() {
     let cluster = Cluster::start(3, 2, 3).await;
     cluster.serve();
+
     for topic in ["a", "b", "c", "d"] {
         keep(cluster.node(1), topic, topic).await;
     }
+
     cluster.node(1).stop().await;
     let expected = pairs(&[("a", "a"), ("b", "b"), ("c", "c"), ("d", "d")]);
     for survivor in [2, 3] {
         assert_eq!(found(cluster.node(survivor), "#").await, expected);
     }
+
     keep(cluster.node(2), "e", "e").await;
     cluster.node(3).stop().await;
+
     let alone = cluster.node(2).replication.retained();
     assert_eq!(alone.matching("#", RetainedPosition::default()).await, Err(RetainedReadError::NoQuorum));
     assert_eq!(alone.store_message(message("f", "f"), "c".into()).await, Err(RetainError::Unavailable));
@@ -116,17 +127,21 @@ async fn a_retained_message_survives_a_node_loss_and_reads_need_a_quorum() {
 async fn many_messages_come_in_bounded_pages_and_beyond_the_limit_they_are_refused() {
     let cluster = Cluster::start(1, 1, 1).await;
     cluster.serve();
+
     let retained = cluster.node(1).replication.retained();
     for n in 0..RETAINED_LIMITS.messages {
         retained.store_in_background(message(&format!("many/{n}"), "x"), "c".into()).unwrap();
     }
+
     // Behind all of them in the queue.
     assert_eq!(retained.store_message(message("one more", "x"), "c".into()).await, Err(RetainError::LimitReached));
+
     let first = retained.matching("#", RetainedPosition::default()).await.unwrap();
     assert!(first.next.is_some() && first.messages.len() < 1000, "{}", first.messages.len());
     assert_eq!(found(cluster.node(1), "many/+").await.len() as u64, RETAINED_LIMITS.messages);
     assert_eq!(retained.store_message(message("many/7", ""), "c".into()).await, Ok(()));
     assert_eq!(retained.store_message(message("one more", "x"), "c".into()).await, Ok(()), "room again");
+
     let large = message("large", &"x".repeat(3 << 20));
     assert_eq!(retained.store_message(large, "c".into()).await, Err(RetainError::TooLarge));
 }
@@ -144,6 +159,7 @@ async fn an_unacknowledged_publish_is_visible_to_the_next_local_query() {
                 .retained()
                 .store_in_background(message("soon", payload), "c".into())
                 .unwrap();
+
             let expected = if payload.is_empty() { vec![] } else { pairs(&[("soon", payload)]) };
             assert_eq!(found(cluster.node(node), "soon").await, expected);
         }
@@ -155,6 +171,7 @@ async fn a_node_that_is_not_serving_retains_no_message() {
     let cluster = Cluster::start(1, 2, 1).await;
     let retained = cluster.node(1).replication.retained();
     assert_eq!(retained.store_message(message("a", "x"), "c".into()).await, Err(RetainError::NotServing));
+
     cluster.serve();
     keep(cluster.node(1), "a", "x").await;
     retained.stop_serving().await;
@@ -167,6 +184,7 @@ async fn a_will_repair_learns_that_a_later_connection_has_written() {
     let cluster = Cluster::with_inboxes(1, 1, 1).await;
     let replication = &cluster.node(1).replication;
     timeout(WITHIN, replication.groups().until_format_adopted(formats::RETAINED_WRITE_ORDER)).await.unwrap();
+
     let retained = replication.retained();
     let publisher = RetainedPublisher { client_id: "c", position: Some(WritePosition::of_publish(Epoch(2))) };
     retained.store_message(message("a", "new"), publisher).await.unwrap();

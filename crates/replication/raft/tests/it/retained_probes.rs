@@ -25,12 +25,14 @@ async fn concurrent_filters_share_one_call_per_node_and_a_failed_call_excludes_n
     let cluster = Cluster::with_inboxes(3, PARTITIONS, 1).await;
     let caller = node_without_replica(&cluster);
     timeout(WITHIN, caller.replication.groups().until_serving_format()).await.unwrap();
+
     let mut expected = vec![Some(Vec::new()); DEVICES];
     for n in (0..DEVICES).step_by(5) {
         let topic = format!("devices/{n}/config");
         keep(caller, &topic, "x").await;
         expected[n] = Some(vec![partition_of(&topic, PARTITIONS)]);
     }
+
     let calls = Arc::new(Mutex::new(0));
     for node in cluster.nodes.values() {
         let calls = Arc::clone(&calls);
@@ -39,8 +41,10 @@ async fn concurrent_filters_share_one_call_per_node_and_a_failed_call_excludes_n
             None
         });
     }
+
     let store = caller.replication.retained();
     let filters: Vec<String> = (0..DEVICES).map(|n| format!("devices/{n}/#")).collect();
+
     // On a busy machine a probe may time out, and then names more partitions.
     let exact_round = async {
         loop {
@@ -49,12 +53,15 @@ async fn concurrent_filters_share_one_call_per_node_and_a_failed_call_excludes_n
             for (found, expected) in found.iter().zip(expected.iter().flatten()) {
                 assert!(found.as_ref().is_none_or(|found| expected.iter().all(|one| found.contains(one))));
             }
+
             if found == expected && *calls.lock() == PARTITIONS {
                 return;
             }
+
             tokio::task::yield_now().await;
         }
     };
+
     timeout(WITHIN, exact_round).await.expect("a round with exact results and one call per replica");
     assert_eq!(store.candidate_partitions("devices/0/config").await, None, "an exact filter has only one partition");
 

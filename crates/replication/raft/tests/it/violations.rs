@@ -19,6 +19,7 @@ fn impossible() -> Vec<u8> {
     let time = 1000_u64;
     let facts = None::<()>;
     let placement = BTreeMap::from([(PartitionId(0), vec![NodeId(1)])]);
+
     let users = empty();
     let policies = Vec::<()>::new();
     let access_revision = 0_u64;

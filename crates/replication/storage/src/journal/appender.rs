@@ -168,6 +168,7 @@ impl Appender {
             let (number, _) = oldest.remove_entry();
             self.folder.delete(number).map_err(|error| disk_error("deleting a segment of the journal", &error))?;
         }
+
         Ok(())
     }
 
@@ -235,6 +236,7 @@ impl Appender {
             metadata.vote.take_if(|_| rollcall_contracts::mutants::Mutant::VoteNotSaved.is_on());
             (group, *metadata)
         };
+
         std::mem::take(&mut self.dirty_groups).into_iter().map(next_revision).collect()
     }
 
@@ -246,6 +248,7 @@ impl Appender {
             let padding = PADDING_BYTES.min(self.config.segment_bytes.saturating_sub(end));
             buffer.extend_from_slice(&vec![0; padding as usize]);
         }
+
         self.file_bytes = self.file_bytes.max(start + buffer.len() as u64);
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("before_append");
@@ -255,10 +258,12 @@ impl Appender {
     fn sync(&self) -> io::Result<()> {
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("appended");
+
         #[cfg(feature = "mutants")]
         if rollcall_contracts::mutants::Mutant::NoSync.is_on() {
             return Ok(());
         }
+
         self.active_segment.file.sync_data()?;
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("synced");

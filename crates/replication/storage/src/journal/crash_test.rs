@@ -97,6 +97,7 @@ fn a_last_write_with_any_byte_cut_or_flipped_is_dropped_whole_unless_it_was_ackn
     let start = append(&mut appender, 0, 20);
     let before = disk.files();
     appender.metadata_mut(IDLE).vote = Some(Vote::new(3, 1));
+
     let end = start + append(&mut appender, 1, 20);
     let after = disk.files();
     for file in (start..end).flat_map(|at| spoiled(&after[&segment(0)], at)) {
@@ -119,13 +120,16 @@ fn damage_to_a_full_segment_and_the_loss_of_any_file_are_refused_even_where_all_
         appender.metadata_mut(BUSY).extent.purge(log_id(index));
         append(&mut appender, index, 40);
     }
+
     let files = disk.files();
     assert_eq!(files.len(), 4);
+
     for name in [segment(0), segment(1)] {
         for file in (0..files[&name].len()).flat_map(|at| spoiled(&files[&name], at)) {
             assert!(disk.open_from(&with(&files, &name, &file)).is_err(), "{name} with {} bytes", file.len());
         }
     }
+
     for lost in files.keys().map(String::as_str).chain(["journal/"]) {
         let mut rest = files.clone();
         rest.retain(|name, _| !name.starts_with(lost));
@@ -155,6 +159,7 @@ fn a_crash_at_any_step_of_compaction_loses_no_live_record_and_no_vote() {
     let mut crashes = Vec::new();
     while appender.needs_compaction() {
         assert!(crashes.len() < 50, "compaction does not end");
+
         let before = disk.files();
         let written = appender.commit(Vec::new()).unwrap() as usize;
         let after = disk.files();

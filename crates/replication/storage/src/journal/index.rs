@@ -54,16 +54,20 @@ impl Index {
             self.live.add(&location);
             self.live.subtract(target.insert(key.index, location));
         }
+
         for (group, LogMetadata { extent, .. }) in marks {
             let records = self.groups.entry(*group).or_default();
             while let Some(truncated) = records.log.last_entry().filter(|last| *last.key() >= extent.end()) {
                 self.live.subtract([truncated.remove()]);
             }
+
             let purged_end = extent.purged.map_or(0, |purged| purged.index.saturating_add(1));
+
             // The purge position moves backwards only when the log was erased.
             if std::mem::replace(&mut records.purged_end, purged_end) > purged_end {
                 self.live.subtract(std::mem::take(&mut records.archive).into_values());
             }
+
             while let Some(purged) = records.log.first_entry().filter(|first| *first.key() < records.purged_end) {
                 let (index, location) = purged.remove_entry();
                 // If an excerpt exists for this index, keep it and drop the purged entry. An entry that was purged by

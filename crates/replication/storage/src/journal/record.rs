@@ -106,5 +106,6 @@ pub(crate) fn encode_entry(group: GroupId, entry: &Entry) -> Result<EncodedEntry
             "entry {index} of {group} has {bytes} bytes, which exceeds the limit of {ENTRY_BYTES_MAX}"
         ));
     }
+
     Ok(EncodedEntry { index, parts: vec![body], bytes })
 }

@@ -59,11 +59,13 @@ impl SegmentDirectory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             listing => listing?,
         };
+
         let mut numbers = Vec::new();
         for item in listing {
             let name = item?.file_name();
             numbers.extend(name.to_str().and_then(|name| name.strip_prefix("segment-")?.parse::<u64>().ok()));
         }
+
         numbers.sort_unstable();
         Ok(numbers)
     }
@@ -105,6 +107,7 @@ impl RecordLocation {
         let mut sealed = vec![0; self.length as usize];
         let read = self.segment.file.read_exact_at(&mut sealed, self.offset + LENGTH_BYTES as u64);
         read.map_err(|error| self.corruption_error(key, &error))?;
+
         let sealed = Bytes::from(sealed);
         match record::decode(self.segment.address(self.offset), &sealed) {
             Ok((head, body)) if head == RecordHeader::Value(key) => Ok(sealed.slice_ref(body)),

@@ -50,11 +50,14 @@ impl Journal {
             let missing = || CorruptLog { group, index: Some(index), reason: "the entry is missing".to_owned() };
             let location = self.index.lock().get(key).cloned().ok_or_else(missing)?;
             bytes += location.length as usize;
+
             if bytes_max.is_some_and(|max| bytes > max) && !entries.is_empty() {
                 break;
             }
+
             entries.push(location.read_entry(key)?);
         }
+
         Ok(entries)
     }
 }
@@ -74,6 +77,7 @@ impl Writer {
             Ok(Err(error)) => self.shared.health.fail(&error),
             Err(_) => self.shared.health.fail(&io::Error::other("the journal thread panicked")),
         }
+
         self.shared.fail_pending_writes(
             &self.journal.queue,
             self.staged.into_iter().filter_map(|op| WriteWaiter::from_op(op.kind)),
@@ -143,6 +147,7 @@ impl Writer {
             if matches!(op.kind, WriteOpKind::Erase { .. }) {
                 self.journal.index.lock().release_all(op.group.id);
             }
+
             let mut view = op.group.view();
             match &op.kind {
                 WriteOpKind::Append { last, truncations, .. } if *truncations == view.truncations => {
@@ -151,6 +156,7 @@ impl Writer {
                 WriteOpKind::Vote { vote, .. } => view.vote = Some(*vote),
                 _ => {}
             }
+
             drop(view);
             if let Some(waiter) = WriteWaiter::from_op(op.kind) {
                 waiter.complete(Ok(()));
@@ -170,6 +176,7 @@ impl Writer {
                     if let Some(first) = entries.first() {
                         metadata.extent.append(first.index, *last);
                     }
+
                     for entry in entries.drain(..) {
                         let key = RecordKey { group, index: entry.index, is_excerpt: false };
                         values.extend(entry.parts.into_iter().map(|body| (key, body.into())));
@@ -187,6 +194,7 @@ impl Writer {
                 WriteOpKind::Committed { committed } => metadata.committed = *committed,
             }
         }
+
         values
     }
 }

@@ -51,6 +51,7 @@ impl EntryCache {
                 }
             }
         }
+
         // New entries at the truncated indexes are not durable, even if the old ones were.
         self.durable_end = self.durable_end.min(end);
     }
@@ -101,6 +102,7 @@ impl EntryCache {
             bytes += size;
             (is_first || bytes_max.is_none_or(|max| bytes <= max)).then(|| entry.clone())
         };
+
         self.entries.iter().skip(skip).take(count).map_while(fits)
     }
 
@@ -140,10 +142,12 @@ mod tests {
         let mut cache = cache(1..5);
         cache.mark_durable(5);
         cache.truncate(3);
+
         for index in 3..9 {
             let entry = Entry::new(LogId::new(CommittedLeaderId::new(2), index), EntryPayload::Blank);
             cache.push(index, entry, 10);
         }
+
         cache.mark_durable(0);
         assert_eq!(cache.indexes(), [3, 4, 5, 6, 7, 8]);
     }

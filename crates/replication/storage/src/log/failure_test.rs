@@ -42,6 +42,7 @@ fn open(path: &std::path::Path) -> (Store, Arc<AtomicBool>) {
                 if switch.load(Ordering::SeqCst) { Err(io::Error::other("input/output error")) } else { Ok(()) }
             },
         );
+
     let directory = DataDirectory::open(path).unwrap();
     (Store::open_with(&directory, StoreConfig::default(), Some(sync)).unwrap(), fails)
 }
@@ -84,6 +85,7 @@ async fn a_failed_sync_is_reported_to_every_waiter() {
         released.recv().map_err(io::Error::other)?;
         Err(io::Error::other("no space"))
     });
+
     let directory = DataDirectory::open(place.path()).unwrap();
     let store = Store::open_with(&directory, StoreConfig::default(), Some(sync)).unwrap();
     let mut waiting = tokio::task::JoinSet::new();
@@ -91,8 +93,10 @@ async fn a_failed_sync_is_reported_to_every_waiter() {
         let (mut log, _) = store.group(GroupId(group)).unwrap();
         waiting.spawn(async move { append(&mut log, 0).await });
     }
+
     let (mut voter, _) = store.group(GroupId(5)).unwrap();
     waiting.spawn(async move { voter.save_vote(&Vote::new(1, 1)).await });
+
     // The first commit stands at its sync; whoever is not in it waits in the queue.
     tokio::task::spawn_blocking(move || at_sync.recv()).await.unwrap().unwrap();
     release.send(()).unwrap();
@@ -113,12 +117,14 @@ async fn a_panicking_writer_fails_the_store() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_and_an_exceeded_quota_allow_a_restart_and_other_errors_do_not() {
     use rustix::io::Errno;
+
     for (errno, restarts) in [(Errno::NOSPC, true), (Errno::DQUOT, true), (Errno::IO, false)] {
         let place = tempfile::tempdir().unwrap();
         let directory = DataDirectory::open(place.path()).unwrap();
         let sync = Box::new(move || Err(errno.into()));
         let store = Store::open_with(&directory, StoreConfig::default(), Some(sync)).unwrap();
         let (mut log, _) = store.group(GroupId(1)).unwrap();
+
         assert!(!store.has_free_space_again());
         assert!(append(&mut log, 0).await.is_err());
         assert_eq!(store.has_free_space_again(), restarts, "{errno}");

@@ -74,6 +74,7 @@ impl GroupLog {
             committed: metadata.committed,
             truncations: 0,
         };
+
         GroupLog {
             id,
             saved_term: AtomicU64::new(metadata.vote.map_or(0, |vote| vote.leader_id.term)),

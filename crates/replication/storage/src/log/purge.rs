@@ -54,6 +54,7 @@ impl Purger {
         if idle && self.credit < step {
             self.credit = step;
         }
+
         while self.credit >= step && self.has_work() {
             self.credit -= step;
             deleted += self.step()?;
@@ -61,15 +62,18 @@ impl Purger {
                 break;
             }
         }
+
         if !self.has_work() {
             self.credit = 0;
         }
+
         Ok(deleted)
     }
 
     fn step(&mut self) -> io::Result<u64> {
         let Some(group) = self.groups.pop_front() else { return Ok(0) };
         let Some(leftover) = group.writer_state().pending_deletion.clone() else { return Ok(0) };
+
         let tree = group.tree().ok_or_else(|| io::Error::other("the store is closed"))?;
         let mut removed = 0;
         let mut next = None;
@@ -79,15 +83,18 @@ impl Purger {
                 next = parse_entry_key(&key).map(|(index, _)| index);
                 break;
             }
+
             // Keys are deleted individually: it does not matter which ones survive a crash, and an atomic batch costs
             // more.
             tree.remove(&key).map_err(|error| disk_error("deleting purged entries", &error))?;
             removed += 1;
         }
+
         group.writer_state().pending_deletion = next.map(|next| next..leftover.end);
         if next.is_some() {
             self.groups.push_back(group);
         }
+
         Ok(removed as u64)
     }
 }

@@ -161,14 +161,17 @@ impl Queue {
         if state.closed {
             return Err(op);
         }
+
         let must_wake_writer = op.kind.has_waiter() || !state.is_in_short_wait;
         state.ops.push_back(op);
         drop(state);
+
         if must_wake_writer {
             // Polling `yield_now` once makes tokio defer the wake-up, without suspending the caller.
             let writer_waker = Waker::from(Arc::clone(self));
             let _ = pin!(yield_now()).poll(&mut Context::from_waker(&writer_waker));
         }
+
         Ok(())
     }
 

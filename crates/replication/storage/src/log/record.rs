@@ -66,9 +66,11 @@ pub(crate) fn encode_entry(group: GroupId, previous_term: Option<u64>, entry: &E
             body.len()
         ));
     }
+
     let count = body.len().div_ceil(PART_BYTES_MAX).max(1);
     let count = u16::try_from(count).map_err(|error| error.to_string())?;
     let mut parts = Vec::with_capacity(usize::from(count));
+
     let mut bytes = 0;
     let mut content = Vec::with_capacity(2 + body.len().min(PART_BYTES_MAX));
     for (part, chunk) in (0..count).zip(body.chunks(PART_BYTES_MAX)) {
@@ -79,6 +81,7 @@ pub(crate) fn encode_entry(group: GroupId, previous_term: Option<u64>, entry: &E
         bytes += sealed.len();
         parts.push(sealed);
     }
+
     Ok(EncodedEntry { index, parts, bytes })
 }
 
@@ -111,22 +114,27 @@ impl EntryDecoder {
         let Some((&count, chunk)) = content.split_first_chunk::<2>() else {
             return Err(damaged("a part of the entry is too short".to_owned()));
         };
+
         let count = u16::from_be_bytes(count);
         if part != self.next_part || part >= count {
             return Err(damaged(format!("part {} of {count} is missing, found part {part}", self.next_part)));
         }
+
         self.body.extend_from_slice(chunk);
         self.bytes += value.len();
         self.next_part += 1;
+
         if self.next_part < count {
             return Ok(None);
         }
+
         let decoded = postcard::from_bytes::<(Option<u64>, Stored<Entry>)>(&self.body);
         let (previous_term, Stored(entry)) =
             decoded.map_err(|error| damaged(format!("the entry cannot be decoded: {error}")))?;
         if entry.index() != index {
             return Err(damaged(format!("the stored entry has the wrong index {}", entry.index())));
         }
+
         let stored = StoredEntry { entry, previous_term, bytes: self.bytes };
         self.body.clear();
         self.bytes = 0;
@@ -202,10 +210,12 @@ impl LogExtent {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return;
         }
+
         self.purged = Some(upto);
         if self.end() <= upto.index + 1 {
             self.last = Some(upto);
         }
+
         self.first = self.first.max(upto.index + 1);
     }
 }
@@ -295,12 +305,14 @@ mod tests {
         let stored = [1, 0xd5, 0xfa, 0x42, 0xc4, 0, 1, 1, 1, 2, 9, 1, 2, 7, 8];
         let encoded = encode_entry(GROUP, Some(1), &entry).unwrap();
         assert_eq!(encoded.parts, [stored]);
+
         let mark = LogMetadata {
             revision: 300,
             extent: LogExtent { first: 4, last: Some(log_id(2, 9)), purged: Some(log_id(1, 3)) },
             vote: Some(Vote::new_committed(2, 5)),
             committed: Some(log_id(2, 8)),
         };
+
         let stored = [1, 0x20, 0xe7, 0xd8, 0x36, 0xac, 2, 4, 1, 2, 9, 1, 1, 3, 1, 2, 1, 5, 1, 1, 2, 8];
         assert_eq!(mark.encode(GROUP).unwrap(), stored);
         assert_eq!(LogMetadata::decode(GROUP, &stored), Ok(mark));
@@ -319,22 +331,31 @@ mod tests {
     fn an_extent_follows_append_truncate_and_purge() {
         let mut extent = LogExtent::default();
         assert_eq!(extent.next_append_position(), None);
+
         extent.append(2, log_id(1, 5));
         assert_eq!((extent.first, extent.end()), (2, 6));
+
         extent.truncate_after(Some(log_id(1, 9)));
         assert_eq!(extent.end(), 6);
+
         extent.truncate_after(Some(log_id(1, 3)));
         assert_eq!((extent.first, extent.last), (2, Some(log_id(1, 3))));
+
         extent.purge(log_id(1, 2));
         assert_eq!((extent.first, extent.last), (3, Some(log_id(1, 3))));
+
         extent.truncate_after(None);
         assert_eq!((extent.first, extent.last), (3, Some(log_id(1, 2))));
+
         extent.append(3, log_id(2, 4));
         assert_eq!((extent.first, extent.last), (3, Some(log_id(2, 4))));
+
         extent.purge(log_id(4, 20));
         assert_eq!((extent.first, extent.last, extent.purged), (21, Some(log_id(4, 20)), Some(log_id(4, 20))));
+
         extent.purge(log_id(4, 10));
         assert_eq!(extent.purged, Some(log_id(4, 20)));
+
         extent.append(21, log_id(5, 21));
         assert_eq!((extent.first, extent.next_append_position()), (21, Some((22, 5))));
     }

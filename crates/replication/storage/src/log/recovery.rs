@@ -35,22 +35,26 @@ pub(crate) fn recover(
         Some(value) => Some(LogMetadata::decode(id, &value)?),
         None => None,
     };
+
     let revision = mark.as_ref().map_or(0, |mark| mark.revision);
     if revision < witnessed {
         let reason = format!("write {witnessed} was acknowledged, but the database ends with write {revision}");
         return Err(damaged(None, reason).into());
     }
+
     let mark = mark.unwrap_or_default();
     let extent = mark.extent;
     let mut chain = ChainValidator { group: id, next_index: extent.first, last: None, last_purged: extent.purged };
     let mut decoder = EntryDecoder::new(id);
     let mut cache = EntryCache::new(cache_bytes);
+
     let mut leftover = None;
     for item in tree.iter() {
         let (key, value) = item.map_err(database)?;
         if key.as_ref() == METADATA_KEY {
             continue;
         }
+
         let Some((index, part)) = parse_entry_key(&key) else {
             return Err(damaged(None, format!("there is an unknown record {:02x?}", key.as_ref())).into());
         };
@@ -58,17 +62,21 @@ pub(crate) fn recover(
             leftover.get_or_insert(index);
             continue;
         }
+
         if let Some(stored) = decoder.push_part(index, part, &value)? {
             chain.check_entry(&stored)?;
             cache.push(index, stored.entry, stored.bytes);
             cache.mark_durable(index + 1);
         }
     }
+
     if decoder.has_partial_entry() {
         return Err(damaged(Some(chain.next_index), "the last part of the entry is missing".to_owned()).into());
     }
+
     chain.check_last_entry(extent.last)?;
     cache.finish_recovery(extent.end());
+
     let leftover = leftover.zip(extent.purged).map(|(from, purged)| from..purged.index.saturating_add(1));
     Ok(GroupLog::new(id, Some(tree), mark, leftover, cache))
 }
@@ -89,6 +97,7 @@ impl ChainValidator {
             return Err(self
                 .corruption_error(self.next_index, format!("the entry is missing, the next one is {}", log_id.index)));
         }
+
         let before = match self.last {
             Some(last) => Some(last.leader_id.term),
             // The first entry ever appended is stored without a previous term. That stays valid even if a purge of
@@ -96,6 +105,7 @@ impl ChainValidator {
             None if stored.previous_term.is_none() => None,
             None => self.last_purged.map(|before| before.leader_id.term),
         };
+
         if stored.previous_term != before {
             let named = stored.previous_term.map_or_else(|| "none".to_owned(), |term| term.to_string());
             let found = before.map_or_else(|| "none".to_owned(), |term| term.to_string());
@@ -103,6 +113,7 @@ impl ChainValidator {
                 format!("the entry expects a predecessor with term {named}, but the previous entry has term {found}");
             return Err(self.corruption_error(log_id.index, reason));
         }
+
         self.last = Some(log_id);
         self.next_index += 1;
         Ok(())
@@ -113,6 +124,7 @@ impl ChainValidator {
         if found == last {
             return Ok(());
         }
+
         let show = |log_id: Option<LogId>| log_id.map_or_else(|| "nothing".to_owned(), |log_id| log_id.to_string());
         let index = last.map_or(self.next_index, |last| last.index);
         Err(self

@@ -42,6 +42,7 @@ async fn refusal_after(change: impl FnOnce(&sled::Tree)) -> String {
         append(&mut log, (0..5).map(|index| entry(1, index)).collect()).await;
         append(&mut log, (5..10).map(|index| entry(2, index)).collect()).await;
     }
+
     tamper(place.path(), change);
     open(place.path()).map(|_| ()).expect_err("a tampered log was accepted").to_string()
 }
@@ -83,6 +84,7 @@ async fn a_missing_entry_is_named() {
 async fn a_log_that_ends_too_early_or_too_late_is_refused() {
     let refusal = refusal_after(|tree| drop(tree.remove(entry_key(9, 0)).unwrap())).await;
     assert_says(&refusal, &["at index 9", "the log ends with 2.8, it should end with 2.9"]);
+
     let extra = encode_entry(GROUP, Some(2), &entry(2, 10)).unwrap();
     let refusal = refusal_after(|tree| {
         tree.insert(entry_key(10, 0), extra.parts[0].as_slice()).unwrap();
@@ -107,6 +109,7 @@ async fn a_large_entry_without_its_end_is_refused() {
         log_id: LogId::new(CommittedLeaderId::new(2), 9),
         payload: EntryPayload::Normal(LogPayload::from(vec![1; 10_000])),
     };
+
     let parts = encode_entry(GROUP, Some(2), &large).unwrap().parts;
     let refusal = refusal_after(|tree| {
         tree.insert(entry_key(9, 0), parts[0].as_slice()).unwrap();
@@ -135,10 +138,12 @@ async fn damage_found_while_serving_stops_the_store() {
     let store = Store::open(&DataDirectory::open(place.path()).unwrap(), config).unwrap();
     let (mut log, _) = store.group(GROUP).unwrap();
     append(&mut log, (0..5).map(|index| entry(1, index)).collect()).await;
+
     let mut value = log.group.tree().unwrap().get(entry_key(2, 0)).unwrap().unwrap().to_vec();
     value[8] ^= 1;
     log.group.tree().unwrap().insert(entry_key(2, 0), value).unwrap();
     assert_eq!(log.try_get_log_entries(0..2).await.unwrap().len(), 2);
+
     let error = log.try_get_log_entries(0..5).await.unwrap_err().to_string();
     assert_says(&error, &["at index 2"]);
     assert_eq!(store.health().unwrap_err(), error);

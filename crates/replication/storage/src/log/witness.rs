@@ -53,15 +53,18 @@ impl Witness {
     pub(crate) fn open(path: &Path, directory: DirectoryId) -> Result<Option<Witness>, StoreError> {
         let io = |source: io::Error| StoreError::Io { path: path.to_owned(), source };
         let refuse = |reason: String| StoreError::Witness { path: path.to_owned(), reason };
+
         // Evicting the witness file from the page cache also syncs it. The sync is needed because a killed process may
         // have left the newer of the file's two blocks unsynced, and the other block is about to be overwritten.
         page_cache::evict_path(path).map_err(io)?;
+
         let Some(bytes) = atomic_file::read_if_exists(path).map_err(io)? else {
             return Ok(None);
         };
         if bytes.len() != 2 * SLOT_BYTES {
             return Err(refuse(format!("it has {} bytes instead of {}", bytes.len(), 2 * SLOT_BYTES)));
         }
+
         let (left, right) = bytes.split_at(SLOT_BYTES);
         let (newest, record) = match (decode(left, directory), decode(right, directory)) {
             (Ok(left), Ok(right)) if left.sequence > right.sequence => (0, left),
@@ -76,6 +79,7 @@ impl Witness {
             }
             (Err(left), Err(right)) => return Err(refuse(format!("both of its slots are damaged: {left}; {right}"))),
         };
+
         let file = OpenOptions::new().read(true).write(true).open(path).map_err(io)?;
         Ok(Some(Witness { file, directory, record, slot: 1 - newest, unsynced: false }))
     }
@@ -138,9 +142,11 @@ fn encode_unpadded(statement: &WitnessRecord, directory: DirectoryId) -> io::Res
     let mut slot = Vec::with_capacity(2 + sealed.len());
     slot.extend_from_slice(&length.to_le_bytes());
     slot.extend_from_slice(&sealed);
+
     if slot.len() > SLOT_BYTES {
         return Err(io::Error::other("too many Raft groups to fit in the witness file"));
     }
+
     Ok(slot)
 }
 
@@ -177,12 +183,14 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let path = witness_path(place.path());
         assert!(Witness::open(&path, DIRECTORY).unwrap().is_none());
+
         let mut witness = Witness::create(&path, DIRECTORY).unwrap();
         for revision in 1..6 {
             witness.write([(GroupId(revision as u32 % 2), revision)]).unwrap();
             if revision % 2 == 0 {
                 witness.sync().unwrap();
             }
+
             let expected: BTreeMap<_, _> =
                 [(GroupId(1), revision - (revision + 1) % 2), (GroupId(0), revision - revision % 2)]
                     .into_iter()
@@ -199,10 +207,12 @@ mod tests {
         let mut witness = Witness::create(&path, DIRECTORY).unwrap();
         witness.write([(GroupId(1), 7)]).unwrap();
         witness.sync().unwrap();
+
         let synced = fs::read(&path).unwrap();
         for revision in 8..11 {
             witness.write([(GroupId(1), revision)]).unwrap();
         }
+
         let written = fs::read(&path).unwrap();
         let torn: Vec<u8> = synced.iter().zip(&written).map(|(a, b)| if a == b { *a } else { 0xee }).collect();
         fs::write(&path, torn).unwrap();
@@ -215,6 +225,7 @@ mod tests {
         let path = witness_path(place.path());
         drop(Witness::create(&path, DIRECTORY).unwrap());
         assert!(matches!(Witness::open(&path, DirectoryId([5; 16])), Err(StoreError::Witness { .. })));
+
         let bytes = fs::read(&path).unwrap();
         for cut in [0, 1, SLOT_BYTES, 2 * SLOT_BYTES - 1] {
             fs::write(&path, &bytes[..cut]).unwrap();

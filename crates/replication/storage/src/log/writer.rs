@@ -58,11 +58,13 @@ impl SharedState {
         for waiter in staged {
             waiter.complete(Err(error()));
         }
+
         loop {
             let batch = queue.pop_batch(None);
             for waiter in batch.ops.into_iter().filter_map(|op| WriteWaiter::from_op(op.kind)) {
                 waiter.complete(Err(error()));
             }
+
             if batch.closed {
                 return;
             }
@@ -115,6 +117,7 @@ impl Writer {
             // disk.
             std::mem::forget(self);
         }
+
         shared.fail_pending_writes(&shared.queue, staged.waiters);
     }
 
@@ -160,6 +163,7 @@ impl Writer {
         if self.purger.has_work() {
             return Some(Instant::now());
         }
+
         let commit_due = staged.first_background_write_at.map(|since| since + BACKGROUND_WRITE_DELAY);
         match (commit_due, witness_due) {
             (Some(commit), Some(witness)) => Some(commit.min(witness)),
@@ -177,10 +181,12 @@ impl Writer {
                 return Err(error);
             }
         }
+
         let overdue = staged.first_background_write_at.is_some_and(|since| since.elapsed() >= BACKGROUND_WRITE_DELAY);
         if staged.has_waiter || overdue || (closing && !staged.groups.is_empty()) {
             self.commit(staged)?;
         }
+
         Ok(())
     }
 
@@ -191,8 +197,10 @@ impl Writer {
         } else {
             staged.first_background_write_at.get_or_insert_with(Instant::now);
         }
+
         let WriteOp { group, kind, permit } = op;
         staged.permits.push(permit);
+
         let staged_group = staged.groups.entry(group.id).or_insert_with(|| StagedGroup {
             group: Arc::clone(&group),
             values: BTreeMap::new(),
@@ -200,6 +208,7 @@ impl Writer {
             has_vote: false,
             purge_from: None,
         });
+
         let mut writer_state = group.writer_state();
         let metadata = &mut writer_state.metadata;
         match kind {
@@ -207,6 +216,7 @@ impl Writer {
                 if let Some(first) = entries.first() {
                     metadata.extent.append(first.index, last);
                 }
+
                 staged.entries += entries.len() as u64;
                 for entry in entries {
                     staged.bytes += entry.bytes;
@@ -214,6 +224,7 @@ impl Writer {
                         staged_group.values.insert(entry_key(entry.index, part), Some(value));
                     }
                 }
+
                 staged_group.durable_end = Some((metadata.extent.end(), truncations));
                 staged.waiters.push(WriteWaiter::Append(done));
             }
@@ -242,6 +253,7 @@ impl Writer {
             }
             WriteOpKind::Committed { committed } => metadata.committed = committed,
         }
+
         Ok(())
     }
 
@@ -250,33 +262,41 @@ impl Writer {
         let started_at = Instant::now();
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("before_append");
+
         #[cfg(feature = "mutants")]
         let has_vote = staged.groups.values().any(|staged_group| staged_group.has_vote);
         let revisions = self.apply(staged)?;
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("appended");
         self.database.flush().map_err(|error| disk_error("flushing the database", &error))?;
+
         #[cfg(feature = "mutants")]
         if rollcall_contracts::mutants::Mutant::NoSync.is_on() {
             self.sync_database = Box::new(|| Ok(()));
         }
+
         #[cfg(feature = "mutants")]
         if has_vote {
             rollcall_contracts::crash_points::pass("before_vote_sync");
         }
+
         (self.sync_database)().map_err(|error| disk_error("syncing the database", &error))?;
         #[cfg(feature = "mutants")]
         if has_vote {
             rollcall_contracts::crash_points::pass("vote_synced");
         }
+
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("synced");
         self.witness.write(revisions).map_err(|error| disk_error("writing the witness", &error))?;
+
         if self.shared.config.witness_sync_delay.is_zero() {
             self.witness.sync().map_err(|error| disk_error("syncing the witness", &error))?;
         }
+
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("witness_written");
+
         let staged = std::mem::take(staged);
         let metrics = &self.shared.metrics;
         metrics.sync_seconds.record(started_at.elapsed());
@@ -284,12 +304,15 @@ impl Writer {
         metrics.commit_entries.record(staged.entries as f64);
         metrics.commit_bytes.record(staged.bytes as f64);
         self.shared.commits.fetch_add(1, Ordering::Relaxed);
+
         for staged_group in staged.groups.values() {
             staged_group.publish();
         }
+
         for waiter in staged.waiters {
             waiter.complete(Ok(()));
         }
+
         self.purger.add_credit(staged.entries);
         Ok(())
     }
@@ -340,12 +363,14 @@ impl Writer {
             *due = None;
             return Ok(());
         }
+
         let now = Instant::now();
         let due_at = *due.get_or_insert_with(|| now + self.shared.config.witness_sync_delay);
         if closing || now >= due_at {
             self.witness.sync().map_err(|error| disk_error("syncing the witness", &error))?;
             *due = None;
         }
+
         Ok(())
     }
 }
@@ -356,12 +381,14 @@ fn apply_batches(trees: &[sled::Tree], batches: Vec<sled::Batch>) -> sled::Resul
     if trees.len() <= 1 {
         return trees.iter().zip(batches).try_for_each(|(tree, batch)| tree.apply_batch(batch));
     }
+
     let applied: TransactionResult<(), Infallible> = trees.transaction(|trees| {
         for (tree, batch) in trees.iter().zip(&batches) {
             tree.apply_batch(batch)?;
         }
         Ok(())
     });
+
     applied.map_err(|error| match error {
         TransactionError::Storage(error) => error,
         TransactionError::Abort(never) => match never {},
@@ -376,6 +403,7 @@ impl StagedGroup {
         for value in self.values.range_mut(start..).map(|(_, value)| value) {
             *value = None;
         }
+
         let tree = self.tree()?;
         for key in tree.range(start..).keys() {
             let key = key.map_err(|error| disk_error("reading the database", &error))?;
@@ -384,6 +412,7 @@ impl StagedGroup {
                 self.values.insert(key, None);
             }
         }
+
         Ok(())
     }
 
@@ -394,11 +423,13 @@ impl StagedGroup {
             writer_state.metadata.revision += 1;
             writer_state.metadata
         };
+
         #[cfg(feature = "mutants")]
         let metadata = crate::log::record::LogMetadata {
             vote: metadata.vote.filter(|_| !rollcall_contracts::mutants::Mutant::VoteNotSaved.is_on()),
             ..metadata
         };
+
         Ok((metadata.encode(self.group.id).map_err(io::Error::other)?, metadata.revision))
     }
 
@@ -410,6 +441,7 @@ impl StagedGroup {
                 None => batch.remove(&key),
             }
         }
+
         batch.insert(&METADATA_KEY, metadata);
         batch
     }

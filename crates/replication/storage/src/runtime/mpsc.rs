@@ -70,15 +70,18 @@ impl<T: Send> MpscSender<Mpsc, T> for Sender<T> {
                 if state.is_closed {
                     return Err(SendError(message));
                 }
+
                 if state.queue.len() < shared.capacity {
                     state.queue.push_back(message);
                     break state.receiver.take();
                 }
+
                 // Created under the lock, so that it receives the next notification.
                 shared.has_capacity.notified()
             };
             has_capacity.await;
         };
+
         receiver.into_iter().for_each(Waker::wake);
         Ok(())
     }
@@ -102,6 +105,7 @@ impl<T: Send> MpscReceiver<T> for Receiver<T> {
                 state.receiver.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
                 return Poll::Pending;
             }
+
             ready!(poll_proceed(context)).made_progress();
             Poll::Ready(self.0.pop(&mut state))
         })

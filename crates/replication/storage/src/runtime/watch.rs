@@ -46,10 +46,12 @@ impl<T: Send + Sync> WatchSender<Watch, T> for Sender<T> {
         if self.0.receivers.load(SeqCst) == 0 {
             return Err(SendError(value));
         }
+
         self.send_if_modified(|current| {
             *current = value;
             true
         });
+
         Ok(())
     }
 
@@ -62,6 +64,7 @@ impl<T: Send + Sync> WatchSender<Watch, T> for Sender<T> {
             drop(value);
             self.0.changed.notify_waiters();
         }
+
         is_modified
     }
 
@@ -107,6 +110,7 @@ impl<T: Send + Sync> WatchReceiver<Watch, T> for Receiver<T> {
             }
             notified.await;
         }
+
         consume_budget().await;
         let previous = std::mem::replace(&mut self.seen_version, shared.version.load(SeqCst));
         if previous == self.seen_version { Err(RecvError(())) } else { Ok(()) }

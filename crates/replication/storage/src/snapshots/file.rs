@@ -43,14 +43,17 @@ pub(crate) fn decode(group: GroupId, file: &[u8]) -> Result<(SnapshotMeta, usize
     let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(short)?;
     let length = usize::try_from(u32::from_le_bytes(*length)).map_err(|error| error.to_string())?;
     let (sealed, content) = rest.split_at_checked(length).ok_or_else(short)?;
+
     let body = checksum_scope(&group.0.to_be_bytes()).unseal(sealed).map_err(|error| error.to_string())?;
     let head: SnapshotHeader = postcard::from_bytes(body).map_err(|error| error.to_string())?;
     if content.len() as u64 != head.length {
         return Err(format!("it has {} bytes of content instead of {}", content.len(), head.length));
     }
+
     if crc32fast::hash(content) != head.checksum {
         return Err("the checksum of its content does not match".to_owned());
     }
+
     Ok((head.meta, file.len() - content.len()))
 }
 
@@ -93,9 +96,11 @@ mod tests {
         let file = file();
         let (decoded, begin) = decode(GroupId(1), &file).unwrap();
         assert_eq!((decoded, &file[begin..]), (meta(), b"content".as_slice()));
+
         for cut in 0..file.len() {
             assert!(decode(GroupId(1), &file[..cut]).is_err(), "cut at {cut}");
         }
+
         for bit in 0..file.len() * 8 {
             let mut flipped = file.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);

@@ -53,23 +53,27 @@ impl SnapshotStore {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(io(error)),
         }
+
         names.sort();
         let newest = names.iter().rfind(|name| name.to_str().is_some_and(file::is_snapshot_file_name)).cloned();
         if newest.is_some() {
             // The previous process may have exited after the rename but before syncing the directory.
             atomic_file::sync_directory(&directory).map_err(io)?;
         }
+
         for name in names.iter().filter(|name| Some(*name) != newest.as_ref()) {
             let ours = name.to_str().and_then(|name| name.split('.').next()).is_some_and(file::is_snapshot_file_name);
             if ours {
                 atomic_file::remove_if_exists(&directory.join(name)).map_err(io)?;
             }
         }
+
         let newest = newest.map(|name| directory.join(name));
         let store = SnapshotStore {
             inner: Arc::new(Inner { group, directory: directory.clone(), newest: Mutex::new(None) }),
             health,
         };
+
         let newest = match newest {
             Some(path) => Some((store.inner.read(&path)?.0.last_log_id, path)),
             None => None,
@@ -79,6 +83,7 @@ impl SnapshotStore {
         {
             return Err(SnapshotError::Missing { group, purged: purged.index });
         }
+
         *store.inner.newest.lock() = newest;
         Ok(store)
     }
@@ -91,11 +96,13 @@ impl SnapshotStore {
         let inner = Arc::clone(&self.inner);
         let saving = tokio::task::spawn_blocking(move || inner.save(&meta, &content));
         let saved = saving.await.map_err(io::Error::other)?;
+
         // An I/O error in saving a snapshot stops the Raft group. Mark the store as failed too, because only a failed
         // store makes the node restart once disk space is free.
         if let Err(SnapshotError::Io { source, .. }) = &saved {
             self.health.fail(&disk_error("writing a snapshot", source));
         }
+
         Ok(saved?)
     }
 
@@ -126,20 +133,24 @@ impl Inner {
         if newest.as_ref().is_some_and(|(last, _)| *last > meta.last_log_id) {
             return Ok(());
         }
+
         let path = self.directory.join(file::file_name(meta.last_log_id));
         let io = |source: io::Error| SnapshotError::Io { group: self.group, path: path.clone(), source };
         let head = file::encode_header(self.group, meta, content).map_err(|error| io(io::Error::other(error)))?;
+
         // Skip the write if this snapshot is already on disk. That happens at every startup, when the loaded snapshot
         // is installed again, and a second copy would need free space.
         if newest.as_ref().is_some_and(|(_, kept)| file_starts_with(kept, &head)) {
             return Ok(());
         }
+
         atomic_file::create_directory(&self.directory).map_err(io)?;
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("before_snapshot");
         atomic_file::replace(&path, &[&head, content]).map_err(io)?;
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("snapshot_named");
+
         let before = newest.replace((meta.last_log_id, path.clone()));
         match before {
             Some((_, before)) if before != path => atomic_file::remove_if_exists(&before).map_err(io),
@@ -155,6 +166,7 @@ impl Inner {
             path: path.to_owned(),
             reason,
         })?;
+
         Ok((meta, file.split_off(begin)))
     }
 }

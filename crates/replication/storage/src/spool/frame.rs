@@ -49,6 +49,7 @@ pub fn decode_frames(spool: u64, mut offset: u64, mut bytes: &[u8]) -> Result<Sp
             _ => break,
         }
     }
+
     Ok(frames)
 }
 

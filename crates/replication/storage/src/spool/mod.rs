@@ -65,6 +65,7 @@ impl SpoolFiles {
             buffer.push(Chunk { spool, offset, bytes: Vec::new() });
             buffer.len() - 1
         });
+
         let added = frame::encode(spool, offset, record, &mut buffer[position].bytes);
         self.buffered_bytes.fetch_add(added, Ordering::Relaxed);
     }
@@ -78,11 +79,13 @@ impl SpoolFiles {
     pub fn flush(&self) -> io::Result<()> {
         let mut dirty = self.dirty.lock();
         self.health.check()?;
+
         let chunks = {
             let mut buffer = self.buffer.lock();
             self.buffered_bytes.store(0, Ordering::Relaxed);
             std::mem::take(&mut *buffer)
         };
+
         chunks.iter().try_for_each(|chunk| self.write_locked(chunk.spool, chunk.offset, &chunk.bytes, &mut dirty))
     }
 
@@ -100,6 +103,7 @@ impl SpoolFiles {
             let file = File::options().write(true).create(true).truncate(false).open(self.path((spool, segment)))?;
             file.write_all_at(&bytes[part], within)
         };
+
         split(offset, bytes.len()).try_for_each(&mut write).inspect_err(|error| self.health.fail(error))
     }
 
@@ -107,10 +111,12 @@ impl SpoolFiles {
     pub fn sync(&self) -> io::Result<()> {
         let _alone = self.syncing.lock();
         self.flush()?;
+
         let dirty = std::mem::take(&mut *self.dirty.lock());
         if dirty.is_empty() {
             return Ok(());
         }
+
         let sync = || {
             for segment in dirty {
                 ignore_missing(File::open(self.path(segment)).and_then(|file| file.sync_data()))?;
@@ -118,6 +124,7 @@ impl SpoolFiles {
             // The group's directory, the directory of all spools, and the data directory.
             self.directory.ancestors().take(3).try_for_each(|path| ignore_missing(atomic_file::sync_directory(path)))
         };
+
         sync().inspect_err(|error| self.health.fail(error))
     }
 
@@ -130,6 +137,7 @@ impl SpoolFiles {
             let read = File::open(&path).and_then(|file| file.read_exact_at(&mut bytes[part], within));
             read.map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))?;
         }
+
         Ok(bytes)
     }
 
@@ -137,10 +145,12 @@ impl SpoolFiles {
     pub fn delete_unneeded(&self, needed_from: impl Fn(u64) -> u64) -> io::Result<()> {
         // A buffered record would create its file again.
         self.flush()?;
+
         let entries = match fs::read_dir(&self.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
         };
+
         for entry in entries {
             let name = entry?.file_name();
             let Some((spool, segment)) = name.to_str().and_then(parse_file_name) else { continue };
@@ -148,6 +158,7 @@ impl SpoolFiles {
                 atomic_file::remove_if_exists(&self.path((spool, segment)))?;
             }
         }
+
         Ok(())
     }
 

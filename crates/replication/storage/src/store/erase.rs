@@ -41,6 +41,7 @@ impl Store {
             let Some((group, snapshots)) = open.groups.get_mut(&id) else { return Ok(false) };
             (LogStore { group: Arc::clone(group), shared: Arc::clone(&self.shared), journal }, snapshots.take())
         };
+
         let last = log.group.view().extent.last;
         let has_archive = log.journal.as_ref().is_some_and(|journal| journal.index.lock().has_archive(id));
         let tombstone = self.tombstone(id);
@@ -53,11 +54,13 @@ impl Store {
             }
             io::Result::Ok(has_data)
         });
+
         let has_data = has_data.await??;
         if has_data {
             log.erase().await?;
             tokio::task::spawn_blocking(move || tombstone.finish(true)).await??;
         }
+
         // The spools go last, because a snapshot needs them.
         let spools = self.spool_files(id);
         tokio::task::spawn_blocking(move || spools.erase()).await??;
@@ -89,6 +92,7 @@ impl LogStore {
         let (done, waiting) = oneshot::channel();
         {
             let mut view = self.group.view();
+
             // If the queue is closed, the sender is dropped and the wait below returns an error.
             if self.push(WriteOpKind::Erase { done }, permit).is_ok() {
                 view.extent = LogExtent::default();
@@ -97,6 +101,7 @@ impl LogStore {
                 view.truncations += 1;
             }
         }
+
         self.wait_until_durable(waiting).await
     }
 }
@@ -132,10 +137,12 @@ impl Tombstone {
         if !erasing.try_exists()? {
             return Ok(());
         }
+
         if is_log_erased {
             self.snapshots()?.iter().try_for_each(|path| atomic_file::remove_if_exists(path))?;
             atomic_file::sync_directory(&self.directory)?;
         }
+
         fs::rename(erasing, self.directory.join(ERASED))?;
         atomic_file::sync_directory(&self.directory)
     }
@@ -145,6 +152,7 @@ impl Tombstone {
         if !self.directory.try_exists()? {
             return Ok(Vec::new());
         }
+
         let is_snapshot =
             |path: &Path| path.file_stem().and_then(|stem| stem.to_str()).is_some_and(file::is_snapshot_file_name);
         let mut paths = fs::read_dir(&self.directory)?.map(|item| Ok(item?.path())).collect::<io::Result<Vec<_>>>()?;

@@ -61,39 +61,47 @@ fn scene(killed: bool) -> Scene {
     runtime().block_on(async {
         let directory = DataDirectory::open(&live).unwrap();
         directory.set_identity(ClusterId(77), NodeId(1), b"founding".to_vec()).unwrap();
+
         let mut store = Store::open(&directory, StoreConfig::default()).unwrap();
         {
             let (mut other, _) = store.group(GroupId::CLUSTER).unwrap();
             append(&mut other, entries(1, 0..12)).await.unwrap();
+
             let (mut log, snapshots) = store.group(GROUP).unwrap();
             log.save_vote(&vote(1, 2)).await.unwrap();
             append(&mut log, entries(1, 0..20)).await.unwrap();
             snapshots.save(snapshot_meta(1, 8), vec![9; 300]).await.unwrap();
             log.purge(log_id(1, 5)).await.unwrap();
+
             log.truncate_after(Some(log_id(1, 15))).await.unwrap();
             append(&mut log, entries(2, 16..20)).await.unwrap();
             log.save_committed(Some(log_id(2, 18))).await.unwrap();
             append(&mut log, entries(2, 20..24)).await.unwrap();
         }
+
         if !killed {
             store.close();
             drop(store);
             store = Store::open(&directory, StoreConfig::default()).unwrap();
         }
+
         copy_directory(&live, &before);
         {
             let (mut log, _) = store.group(GROUP).unwrap();
             append(&mut log, vec![entry(2, 24)]).await.unwrap();
             log.save_vote(&vote(7, 3)).await.unwrap();
         }
+
         if !killed {
             store.close();
             drop(store);
             store = Store::open(&directory, StoreConfig::default()).unwrap();
         }
+
         copy_directory(&live, &after);
         store.close();
     });
+
     Scene { _place: place, before, after }
 }
 
@@ -102,9 +110,11 @@ async fn answer(path: &Path) -> Result<(), Box<dyn Error>> {
     let directory = DataDirectory::open_for_cluster(path, ClusterId(77))?;
     let identity = directory.identity().ok_or("a new directory, though it was adopted")?;
     assert_eq!((identity.node, identity.founding.as_slice()), (NodeId(1), b"founding".as_slice()));
+
     let store = Store::open(&directory, StoreConfig { group_cache_bytes: 0, ..StoreConfig::default() })?;
     let (mut log, snapshots) = store.group(GROUP)?;
     let (mut other, _) = store.group(GroupId::CLUSTER)?;
+
     let mut expected = entries(1, 6..16);
     expected.extend(entries(2, 16..25));
     assert_eq!(read_all(&mut log).await?, expected);
@@ -112,9 +122,11 @@ async fn answer(path: &Path) -> Result<(), Box<dyn Error>> {
     assert_eq!(log.read_vote().await?, Some(vote(7, 3)));
     assert_eq!(log.saved_term(), 7);
     assert_eq!(log.read_committed().await?, Some(log_id(2, 18)));
+
     let state = log.get_log_state().await?;
     assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(log_id(1, 5)), Some(log_id(2, 24))));
     assert_eq!(snapshots.load().await?, Some((snapshot_meta(1, 8), vec![9; 300])));
+
     store.health()?;
     Ok(())
 }
@@ -125,6 +137,7 @@ impl Scene {
         let place = fast_directory();
         let copy = place.path().join("copy");
         copy_directory(&self.after, &copy);
+
         let target = copy.join(file);
         match harm {
             Harm::Flip(at, mask) => {
@@ -135,11 +148,13 @@ impl Scene {
             Harm::Cut(length) => fs::OpenOptions::new().write(true).open(&target).unwrap().set_len(length).unwrap(),
             Harm::Remove => fs::remove_file(&target).unwrap(),
         }
+
         let (sender, receiver) = mpsc::channel();
         let opening = thread::spawn(move || {
             let refusal = runtime().block_on(answer(&copy)).map_err(|refusal| refusal.to_string());
             let _ = sender.send(refusal);
         });
+
         match receiver.recv_timeout(OPEN_DEADLINE) {
             Ok(Ok(())) => Answer::Right,
             Ok(Err(refusal)) => {
@@ -166,6 +181,7 @@ impl Scene {
                 }
             }
         }
+
         (refused, right)
     }
 
@@ -233,6 +249,7 @@ fn multi_segment_corruption_never_returns_wrong_data() {
         let store = open(&live);
         let (mut log, snapshots) = store.group(GROUP).unwrap();
         snapshots.save(snapshot_meta(1, 2_000), vec![1]).await.unwrap();
+
         let mut end = 0;
         for term in 1..=60 {
             // Each leader overwrites the tail of the one before.
@@ -240,21 +257,26 @@ fn multi_segment_corruption_never_returns_wrong_data() {
                 end -= 30;
                 log.truncate_after(Some(log_id(term - 1, end - 1))).await.unwrap();
             }
+
             let batch = (end..end + 80).map(|index| sized_entry(term, index, 300)).collect();
             append(&mut log, batch).await.unwrap();
             end += 80;
+
             if term == 50 {
                 log.purge(log_id(2, 60)).await.unwrap();
             }
         }
+
         let kept = read_all(&mut log).await.unwrap();
         log.save_vote(&vote(61, 1)).await.unwrap();
         copy_directory(&live, &place.path().join("after"));
         kept
     });
+
     let after = place.path().join("after");
     let length = fs::metadata(after.join("db/db")).unwrap().len();
     assert!(length > 2 << 20, "{length}");
+
     let mut refused = 0;
     let mut right = 0;
     for case in 0..400 {
@@ -262,15 +284,18 @@ fn multi_segment_corruption_never_returns_wrong_data() {
         let trial = fast_directory();
         let copy = trial.path().join("copy");
         copy_directory(&after, &copy);
+
         let file = copy.join("db/db");
         let mut bytes = fs::read(&file).unwrap();
         bytes[usize::try_from(at).unwrap()] ^= 0x10;
         fs::write(&file, bytes).unwrap();
+
         let read = runtime().block_on(async {
             let store = Store::open(&DataDirectory::open(&copy)?, StoreConfig::default())?;
             let (mut log, _) = store.group(GROUP)?;
             Ok::<_, Box<dyn Error>>((read_all(&mut log).await?, log.read_vote().await?))
         });
+
         match read {
             Err(_) => refused += 1,
             Ok(read) => {
@@ -279,6 +304,7 @@ fn multi_segment_corruption_never_returns_wrong_data() {
             }
         }
     }
+
     println!("{length} bytes: {refused} refused, {right} right");
     assert!(refused > 50, "{refused} refused, {right} right");
 }
@@ -293,11 +319,13 @@ fn small_file_corruption_never_returns_wrong_data() {
         println!("{file}: {refused} refused, {right} right");
         assert!(refused > right, "{file}: {refused} refused, {right} right");
     }
+
     let sled_snapshot = fs::read_dir(scene.after.join("db"))
         .unwrap()
         .map(|item| item.unwrap().file_name().into_string().unwrap())
         .find(|name| name.starts_with("snap."))
         .unwrap();
+
     let file = format!("db/{sled_snapshot}");
     let (refused, right) = scene.sweep(Path::new(&file), (0..scene.length(&file)).step_by(2));
     println!("{file}: {refused} refused, {right} right");
@@ -311,6 +339,7 @@ fn witness_corruption_never_returns_wrong_data_and_one_slot_suffices() {
     for harm in flips {
         assert_eq!(scene.try_with(Path::new("witness"), harm), Answer::Right, "{harm:?}");
     }
+
     for length in (0..8_192).step_by(200).chain([8_191]) {
         assert_eq!(scene.try_with(Path::new("witness"), Harm::Cut(length)), Answer::Refused, "cut at {length}");
     }
@@ -327,15 +356,18 @@ fn a_missing_file_is_refused() {
 #[test]
 fn a_tail_lost_without_a_trace_is_noticed_and_named() {
     let scene = scene(true);
+
     // The database of before the last write, whole and consistent, under the witness of after it.
     let place = fast_directory();
     let copy = place.path().join("copy");
     copy_directory(&scene.after, &copy);
     fs::remove_dir_all(copy.join("db")).unwrap();
     copy_directory(&scene.before.join("db"), &copy.join("db"));
+
     let refusal = runtime().block_on(answer(&copy)).unwrap_err().to_string();
     assert!(refusal.contains("the log of partition-0 is damaged"), "{refusal}");
     assert!(refusal.contains("was acknowledged"), "{refusal}");
+
     // It stays refused.
     assert!(DataDirectory::open(&copy).is_ok_and(|directory| Store::open(&directory, StoreConfig::default()).is_err()));
 }

@@ -17,6 +17,7 @@ async fn fill(store: &Store, group: GroupId) {
     log.save_committed(Some(log_id(3, 6))).await.unwrap();
     snapshots.save(snapshot_meta(3, 4), b"state".to_vec()).await.unwrap();
     log.purge(log_id(3, 4)).await.unwrap();
+
     if group == INBOXES {
         log.save_excerpts(vec![(1, Bytes::from_static(b"message"))]).await.unwrap();
     }
@@ -29,6 +30,7 @@ async fn assert_erased(store: &Store, group: GroupId) {
     assert_eq!(log.get_log_state().await.unwrap().last_log_id, None);
     assert_eq!(log.read_committed().await.unwrap(), None);
     assert!(snapshots.load().await.unwrap().is_none());
+
     for index in 0..8 {
         assert_eq!(log.read_entry_or_excerpt(index).await.unwrap(), None, "{group}: entry {index}");
     }

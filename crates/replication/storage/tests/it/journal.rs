@@ -23,8 +23,10 @@ async fn a_small_journal_is_created_with_the_first_inbox_group() {
     let store = open(place.path());
     append(&mut store.group(GroupId(1)).unwrap().0, entries(1, 0..3)).await.unwrap();
     assert!(!place.path().join("journal").exists() && !place.path().join("journal-witness").exists());
+
     append(&mut store.group(GROUP).unwrap().0, entries(1, 0..5)).await.unwrap();
     assert!((1..256 << 10).contains(&journal_bytes(place.path())));
+
     drop(store);
     assert_eq!(open(place.path()).last_log_indexes(), [(GroupId(1), 2), (GROUP, 4)].into());
 }
@@ -32,6 +34,7 @@ async fn a_small_journal_is_created_with_the_first_inbox_group() {
 #[tokio::test]
 async fn appends_of_several_groups_that_are_ready_together_share_one_sync() {
     const ROUNDS: u64 = 50;
+
     let place = fast_directory();
     let store = open(place.path());
     let mut logs: Vec<_> = (0..6).map(|group| store.group(GroupId(GROUP.0 + group)).unwrap().0).collect();
@@ -39,6 +42,7 @@ async fn appends_of_several_groups_that_are_ready_together_share_one_sync() {
         let appends = logs.iter_mut().map(|log| append(log, vec![sized_entry(1, index, 20_000)]));
         futures_util::future::try_join_all(appends).await.unwrap();
     }
+
     // The writer also looks by itself now and then.
     assert!(store.commit_count() < ROUNDS * 5 / 4, "{} syncs", store.commit_count());
 }
@@ -81,6 +85,7 @@ async fn the_disk_stays_bounded_beside_old_needed_entries_and_a_group_that_never
     let (mut idle, _) = store.group(OTHER).unwrap();
     idle.save_vote(&vote(7, 2)).await.unwrap();
     append(&mut idle, entries(7, 0..3)).await.unwrap();
+
     let (mut log, snapshots) = store.group(GROUP).unwrap();
     snapshots.save(snapshot_meta(1, 2000), Vec::new()).await.unwrap();
     for index in 0..2000 {
@@ -90,6 +95,7 @@ async fn the_disk_stays_bounded_beside_old_needed_entries_and_a_group_that_never
         log.release_archived(&archived.filter(|index| index % 100 != 0).collect::<Vec<_>>());
         assert!(journal_bytes(place.path()) < 256 << 10, "at entry {index}");
     }
+
     drop(store);
 
     let store = open(place.path());
@@ -110,11 +116,13 @@ async fn a_record_that_is_damaged_while_the_node_runs_fails_the_whole_store() {
     let store = open_with(place.path(), StoreConfig { group_cache_bytes: 0, ..StoreConfig::default() });
     let [mut log, mut partition] = [GROUP, GroupId(1)].map(|group| store.group(group).unwrap().0);
     append(&mut log, entries(1, 0..1)).await.unwrap();
+
     let path = place.path().join("journal/segment-000000000000");
     let mut bytes = fs::read(&path).unwrap();
     bytes[30] ^= 1;
     fs::write(&path, bytes).unwrap();
     assert!(log.read_entry_or_excerpt(0).await.is_err());
+
     let reason = store.health().unwrap_err();
     assert!(reason.contains("the log of inboxes-0 is damaged at index 0"), "{reason}");
     assert!(reason.contains("empty the data directory") && reason.contains("never restore an older copy"), "{reason}");

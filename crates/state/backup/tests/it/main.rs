@@ -32,6 +32,7 @@ fn blocks() -> Vec<Vec<u8>> {
         let (before, behind) = writer.group(GroupId(group), LogIndex(70_000), state);
         blocks.push([&before, state, &behind].concat());
     }
+
     blocks.push(writer.end());
     blocks
 }
@@ -49,6 +50,7 @@ fn read(bytes: &[u8], piece: usize) -> Result<Vec<BackupPart>, BackupFileError> 
             parts.push(part);
         }
     }
+
     reader.finish()?;
     Ok(parts)
 }
@@ -92,6 +94,7 @@ fn any_corrupted_byte_is_detected() {
         for flip in [1, 0x80] {
             let mut changed = whole.clone();
             changed[at] ^= flip;
+
             let error = read(&changed, 64).unwrap_err();
             match at {
                 0..16 => assert_eq!(error, BackupFileError::NotABackup, "{at}"),
@@ -117,6 +120,7 @@ fn missing_reordered_duplicate_and_foreign_blocks_are_rejected() {
         let error = of(order).unwrap_err();
         assert!(matches!(error, BackupFileError::Damaged { .. }), "{order:?}: {error}");
     }
+
     let other = BackupHeader { id: BackupId([8; 16]), ..head() };
     let (_, begin) = BackupWriter::begin(&other);
     let mixed = [&begin, &blocks()[1..].concat()[..]].concat();
@@ -131,10 +135,12 @@ fn a_backup_that_was_written_wrongly_is_refused_though_its_checksums_fit() {
     let (mut writer, mut bytes) = BackupWriter::begin(&head());
     let (before, behind) = writer.group(GroupId(1), LogIndex(1), b"x");
     bytes.extend([&before[..], b"x", &behind].concat());
+
     let refused = read(&bytes, 64).unwrap_err().to_string();
     let said = "the backup is out of order: expected the group \"cluster\", found partition-0; download it again, or \
      create a new one";
     assert_eq!(refused, said);
+
     let (writer, mut bytes) = BackupWriter::begin(&head());
     bytes.extend(writer.end());
     assert!(matches!(read(&bytes, 64), Err(BackupFileError::OutOfOrder { .. })));
@@ -145,11 +151,14 @@ fn non_backup_files_and_newer_formats_have_their_own_errors() {
     assert_eq!(read(b"", 1), Err(BackupFileError::Truncated));
     assert_eq!(read(b"PK\x03\x04 something else", 64), Err(BackupFileError::NotABackup));
     assert_eq!(read(&MAGIC[..4], 64), Err(BackupFileError::Truncated));
+
     let mut later = written();
     later[16] = FORMAT_VERSION + 1;
+
     let said = "the backup has format version 3, but this release supports only up to 2; use the release that \
          created the backup, or a newer one";
     assert_eq!(read(&later, 64).unwrap_err().to_string(), said);
+
     // A length beyond all bounds is refused before anything is waited for.
     let mut long = written()[..17].to_vec();
     long.push(1);
@@ -167,13 +176,16 @@ fn sessions_follow_the_groups_in_format_2_and_nowhere_else() {
         }
         [bytes, writer.sessions(InboxGroup(1), b"part"), writer.end()].concat()
     };
+
     let bytes = with_sessions(true, STATES.len());
     let block = b"\x04\x06\0\0\0\0\0\0\0\x01\0part";
     assert!(bytes[16] == 2 && bytes.windows(block.len()).any(|window| window == block));
+
     let mut expected = parts();
     expected[0] = BackupPart::Header(BackupHeader { has_sessions: true, ..head() });
     expected.insert(STATES.len() + 1, BackupPart::Sessions { group: InboxGroup(1), part: b"part".to_vec() });
     assert_eq!(read(&bytes, 7), Ok(expected));
+
     for wrong in [with_sessions(false, STATES.len()), with_sessions(true, 1)] {
         assert!(matches!(read(&wrong, 64), Err(BackupFileError::Damaged { .. })));
     }

@@ -109,6 +109,7 @@ impl From<ApiToken> for StoredToken {
             Role::Operator => StoredGrant::Operator,
             Role::Admin => StoredGrant::Admin,
         };
+
         StoredToken { id, secret_hash, grant, remark, created_by, created_at, expires_at }
     }
 }
@@ -124,6 +125,7 @@ impl From<StoredToken> for ApiToken {
             StoredGrant::Admin => only(Role::Admin),
             StoredGrant::Extended(role, restriction, sign_in) => (role, restriction, sign_in),
         };
+
         ApiToken { id, secret_hash, role, remark, created_by, created_at, expires_at, restriction, sign_in }
     }
 }

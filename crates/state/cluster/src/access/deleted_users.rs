@@ -33,11 +33,13 @@ impl DeletedUsers {
             let mut others: Vec<(ClusterTime, &String)> =
                 self.0.iter().filter(|(name, _)| !names.contains(*name)).map(|(name, at)| (*at, name)).collect();
             others.sort_by_key(|(at, _)| *at);
+
             let oldest: Vec<String> = others.into_iter().take(excess).map(|(_, name)| name.clone()).collect();
             for name in &oldest {
                 self.0.remove(name);
             }
         }
+
         for name in names {
             self.record(name, now);
         }
@@ -52,6 +54,7 @@ impl DeletedUsers {
         {
             self.0.remove(&oldest);
         }
+
         self.0.insert(username.to_owned(), before.map_or(now, |before| now.max(before.plus_ms(1))));
     }
 }

@@ -191,6 +191,7 @@ impl AuditAction {
     #[must_use]
     pub fn format_version(self) -> u8 {
         use AuditAction as A;
+
         match self {
             A::KickClient | A::DeleteSession | A::Subscribe | A::Unsubscribe | A::DeleteRetained | A::SetLogLevel => 2,
             A::TakeBackup => 3,

@@ -39,10 +39,12 @@ impl PolicySet {
             merged.splice(position..position, self.policies.iter().cloned());
             return merged;
         }
+
         // The default policy matches every request, so a policy after it would never be evaluated.
         let last = listed.last().filter(|last| {
             **last == Policy::default_policy() && (!given.contains(&*last.name) || self.policies.contains(last))
         });
+
         let stored = names(listed);
         let mut remaining = self.policies.iter().filter(|one| Some(*one) != last);
         let mut merged = Vec::new();
@@ -51,6 +53,7 @@ impl PolicySet {
                 merged.push(present);
                 continue;
             }
+
             for policy in remaining.by_ref() {
                 merged.push(policy);
                 if stored.contains(&*policy.name) {
@@ -58,6 +61,7 @@ impl PolicySet {
                 }
             }
         }
+
         merged.into_iter().chain(remaining).chain(last).cloned().collect()
     }
 }

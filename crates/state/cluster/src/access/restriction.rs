@@ -131,9 +131,11 @@ impl Restriction {
         if self.scopes == Some(Scopes::default()) {
             return Err(RestrictionError::NoScopes);
         }
+
         if self.fleets.as_ref().is_some_and(|fleets| fleets.is_empty()) {
             return Err(RestrictionError::NoFleets);
         }
+
         for scope in self.scopes.unwrap_or_default().iter() {
             if role < scope.role() {
                 return Err(RestrictionError::RoleTooLow(scope));
@@ -142,6 +144,7 @@ impl Restriction {
                 return Err(RestrictionError::NotForFleets(scope));
             }
         }
+
         Ok(())
     }
 }

@@ -55,10 +55,12 @@ impl SerialSet {
             let (Ok(index) | Err(index)) = found;
             result.extend_from_slice(&rest[..index]);
             rest = &rest[index + usize::from(found.is_ok())..];
+
             if found.is_err() {
                 result.push(*serial);
             }
         }
+
         result.extend_from_slice(rest);
         SerialSet::from_sorted(result)
     }
@@ -118,6 +120,7 @@ impl RevocationList {
             _ => Ordering::Equal,
         };
         let order = by_number.then(self.this_update_s.cmp(&other.this_update_s));
+
         // A script can issue two unnumbered lists within one second, or reuse a number although RFC 5280 forbids it.
         // Such a list counts as newer only if it keeps every revocation.
         let is_ambiguous = order.is_eq() || (self.number.is_some() && self.number == other.number);

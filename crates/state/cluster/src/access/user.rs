@@ -42,19 +42,24 @@ impl User {
         if self.username.is_empty() {
             return Err(UserError::EmptyName);
         }
+
         if self.username.len() > USERNAME_BYTES_MAX {
             return Err(UserError::NameTooLong);
         }
+
         let is_reserved = self.username.starts_with("token:") || self.username.starts_with("key:");
         if self.username.contains(char::is_control) || is_reserved {
             return Err(UserError::InvalidName);
         }
+
         if self.username.contains(':') && self.role != Role::Client {
             return Err(UserError::ColonNeedsClientRole);
         }
+
         if !self.password_hash.starts_with('$') {
             return Err(UserError::InvalidHash);
         }
+
         Ok(())
     }
 }

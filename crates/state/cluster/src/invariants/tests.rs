@@ -24,6 +24,7 @@ fn sound() -> ClusterState {
         directory: DirectoryId([of; 16]),
         addresses: NodeAddresses::default(),
     };
+
     let founding = ClusterBootstrap {
         cluster_id: "0".repeat(32),
         name: "main".to_owned(),
@@ -46,12 +47,14 @@ fn sound() -> ClusterState {
         }],
         offline_record_keep_s: 60,
     };
+
     let register = |after| ClusterChange::RegisterIncarnation {
         node: NodeId(1),
         directory: DirectoryId([1; 16]),
         addresses: NodeAddresses::default(),
         after: Incarnation(after),
     };
+
     let mut state = ClusterState::default();
     apply(&mut state, ClusterChange::Form(Box::new(founding)));
     apply(&mut state, register(0));
@@ -59,6 +62,7 @@ fn sound() -> ClusterState {
     apply(&mut state, ClusterChange::SetPlacement { partition: PartitionId(0), replicas: vec![NodeId(2)] });
     apply(&mut state, ClusterChange::RemoveMember { node: NodeId(4) });
     assert_eq!((state.moving.len(), state.departed.len()), (1, 1));
+
     state
 }
 
@@ -83,14 +87,17 @@ fn broken_step(spoil: Spoil) -> BTreeSet<&'static str> {
     let before = sound();
     let mut watch = InvariantChecker::default();
     assert_eq!(watch.check(&before), []);
+
     let mut after = before.clone();
     apply(&mut after, ClusterChange::DeleteUser { username: "root".to_owned() });
     assert_eq!(check_transition(&before, &after), []);
     assert_eq!(watch.clone().check(&after), []);
+
     spoil(&mut after);
     let found = names(&check_transition(&before, &after));
     assert!(names(&watch.check(&after)).is_superset(&found));
     assert_eq!(names(&watch.check(&after)), BTreeSet::new(), "nothing was applied since");
+
     found
 }
 
@@ -118,6 +125,7 @@ fn every_state_invariant_violation_is_reported() {
             state.users.insert("other".to_owned(), root);
         }),
     ];
+
     for (name, spoil) in spoils {
         assert_eq!(broken_state(spoil), BTreeSet::from([name]));
     }
@@ -144,6 +152,7 @@ fn every_transition_invariant_violation_is_reported() {
             state.members.insert(NodeId(4), member);
         }),
     ];
+
     for (name, spoil) in spoils {
         assert_eq!(broken_step(spoil), BTreeSet::from([name]));
     }
@@ -162,6 +171,7 @@ fn every_invariant_is_in_the_name_list() {
         |state| state.facts = None,
         |state| state.departed.clear(),
     ];
+
     let before = sound();
     let all = spoilt.iter().flat_map(|spoil| {
         let mut after = before.clone();

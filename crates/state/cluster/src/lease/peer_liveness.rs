@@ -31,6 +31,7 @@ impl PeerLiveness {
             let known = before.get(&node).filter(|(known, _)| *known == incarnation);
             (node, (incarnation, known.map_or(since, |(_, known)| since.min(*known))))
         };
+
         self.unresponsive = unheard.into_iter().map(since).collect();
         self.reported_at = Some(now);
         self.awaiting_first_report = false;
@@ -81,6 +82,7 @@ impl PeerLiveness {
         if self.awaiting_first_report {
             return Some(BootTime(0));
         }
+
         let reported_at = self.reported_at?;
         let heard_at = self
             .unresponsive
@@ -88,6 +90,7 @@ impl PeerLiveness {
             .map(|(_, since)| *since)
             .min()
             .map_or(reported_at, |since| since.min(reported_at));
+
         Some(heard_at.plus_ms(terms.lease_ms() + UNRESPONSIVE_GRACE_MS))
     }
 }

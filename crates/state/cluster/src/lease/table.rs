@@ -130,22 +130,27 @@ impl LeaseTable {
         if incarnation < last || (incarnation == last && !state.is_alive(owner)) {
             return LeaseDecision::Retired;
         }
+
         let (Some(leading), Ok(terms)) = (&mut self.leader_state, LeaseTerms::new(state.granted_lease_ms())) else {
             return LeaseDecision::Refused;
         };
+
         let at = at.max(leading.elected_at);
         let new = HeartbeatState::new(incarnation, at);
         let known = leading.heartbeats.entry(node).or_insert(new);
         if incarnation > known.incarnation {
             *known = new;
         }
+
         if incarnation > last || incarnation < known.incarnation || known.expired {
             return LeaseDecision::Refused;
         }
+
         known.last_seen_at = known.last_seen_at.max(at);
         known.has_heartbeat = true;
         known.configured_lease_ms = configured_lease_ms;
         known.process = process;
+
         let silence = state.silence_of(owner);
         match silence.number().max(known.proposed_silence) {
             number if number > silence.ended => LeaseDecision::MustEndSilence(number),
@@ -172,15 +177,18 @@ impl LeaseTable {
             let unheard = HeartbeatState::new(incarnation, now);
             let known = leading.heartbeats.get(&node).filter(|known| known.incarnation >= incarnation);
             let mut known = known.copied().unwrap_or(unheard);
+
             // A heartbeat from a later incarnation means that the state lags and will catch up soon.
             if known.incarnation == incarnation {
                 let owner = Owner { node, incarnation };
                 let noted = self.silences.get(&node);
+
                 // This leader has acknowledged no heartbeat from the node after the time `since`. If the log records a
                 // period without heartbeats, no other leader has either.
                 let since = noted.map_or(known.last_seen_at, |silent| silent.since.min(known.last_seen_at));
                 let silent_ms = now.since(since);
                 known.expired |= may_expire && silent_ms >= terms.retire_after_ms();
+
                 if known.expired {
                     found.push(ClusterChange::Retire { node, up_to: incarnation });
                 } else if noted.is_none() && silent_ms >= terms.unresponsive_after_ms() {
@@ -195,8 +203,10 @@ impl LeaseTable {
                     found.push(liveness_change(LivenessChange::Identify { owner, process }));
                 }
             }
+
             heard.insert(node, known);
         }
+
         leading.heartbeats = heard;
         found.extend(leading.next_lease_change(now, terms, state).map(liveness_change));
         found
@@ -207,12 +217,14 @@ impl LeaseTable {
         for (node, incarnation) in state.alive_incarnations() {
             let silence = state.silence_of(Owner { node, incarnation });
             let Some(noted_ms) = silence.noted_ms else { continue };
+
             let number = silence.number();
             let known =
                 self.silences.get(&node).filter(|known| (known.incarnation, known.number) == (incarnation, number));
             let since = known.map_or(BootTime(now.0.saturating_sub(noted_ms.into())), |known| known.since);
             silent.insert(node, ActiveSilence { incarnation, number, since });
         }
+
         self.silences = silent;
     }
 
@@ -252,9 +264,11 @@ impl LeaseTable {
                     .last_seen(owner)
                     .map(|reported| known.map_or(reported, |known| known.last_seen_at.min(reported))),
             };
+
             let silent_ms = heard_at.map_or(u64::MAX, |at| now.since(at));
             (silent_ms >= terms.unresponsive_after_ms()).then(|| (owner, u32::try_from(silent_ms).unwrap_or(u32::MAX)))
         });
+
         silent.collect()
     }
 
@@ -281,6 +295,7 @@ impl LeaderState {
             let settled = now.since(met_at) >= longest.retire_after_ms();
             return settled.then_some(LivenessChange::SettleLease { changed_at });
         }
+
         let mut wanted = self.heartbeats.values().map(|known| known.configured_lease_ms);
         let lease_ms = wanted.next().filter(|first| wanted.all(|other| other == *first))?;
         let is_new = lease_ms != state.granted_lease_ms() && LeaseTerms::new(lease_ms).is_ok();

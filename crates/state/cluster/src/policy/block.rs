@@ -104,6 +104,7 @@ impl CompiledBlockRules {
             });
             compiled.rules[rule.kind as usize].push(CompiledBlockRule { deadline: deadline_of(rule), ..ready });
         }
+
         compiled
     }
 
@@ -134,10 +135,12 @@ impl CompiledBlockRule {
         if rule.excludes.len() > BLOCK_EXCLUDES_MAX {
             return Err(PolicyError::TooManyExcludes);
         }
+
         let matcher = |text: &String| match rule.kind {
             BlockKind::ClientId | BlockKind::Username => Ok(Matcher::Pattern(TextPattern::glob(text)?)),
             BlockKind::Address => Network::parse(text).map(Matcher::Network),
         };
+
         Ok(CompiledBlockRule {
             name: rule.name.as_str().into(),
             include: matcher(&rule.include)?,
@@ -158,6 +161,7 @@ impl CompiledBlockRule {
             Matcher::Network(_) => false,
             Matcher::MatchAll => true,
         };
+
         !self.is_expired(now) && matches(&self.include) && !self.excludes.iter().any(matches)
     }
 
@@ -194,6 +198,7 @@ mod tests {
             rule("users", BlockKind::Username, "mallory", &[], Some(1_000)),
             rule("net", BlockKind::Address, "192.0.2.0/24", &["192.0.2.9"], None),
         ];
+
         let compiled = CompiledBlockRules::with_deadlines(&rules, |rule| Some(ClusterTime(rule.expires_at?.unix_ms())));
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let there = |last| IpAddr::V4(Ipv4Addr::new(192, 0, 2, last));
@@ -221,8 +226,10 @@ mod tests {
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
         assert_eq!(literal.find_blocking_rule(Some("c"), "", here, ClusterTime(0)), None);
         assert_eq!(literal.find_blocking_rule(Some("${ClientId}"), "", here, ClusterTime(0)), Some("v"));
+
         let unreadable = rule("u", BlockKind::Address, "nowhere", &[], None);
         assert!(unreadable.validate().is_err());
+
         let unreadable = CompiledBlockRules::new(&[unreadable]);
         assert_eq!(unreadable.find_blocking_rule(None, "", here, ClusterTime(0)), Some("u"));
     }

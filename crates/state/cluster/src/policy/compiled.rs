@@ -94,6 +94,7 @@ impl CompiledPolicies {
                 }
             }
         }
+
         let index = RuleIndex::build(&rules);
         CompiledPolicies { rules, index, default_effect, uses_implicit_default: policies.is_empty(), compile_errors }
     }
@@ -129,9 +130,11 @@ impl CompiledPolicies {
         if request.action == Action::Pub && is_reserved(topic) {
             return Decision { allowed: false, by: DecidedBy::ReservedTopics, rule: Some(RESERVED_TOPICS) };
         }
+
         if request.superuser {
             return Decision { allowed: true, by: DecidedBy::Superuser, rule: None };
         }
+
         let client_id = request.client_id.unwrap_or("");
         let values = ClientInfo { client_id, username: request.username, certificate: request.certificate };
         let as_anyone = request.action == Action::Connect && request.client_id.is_none();
@@ -143,23 +146,28 @@ impl CompiledPolicies {
                 rule.matches(request, topic, values) || alias.is_some_and(|alias| rule.matches(request, alias, values))
             }
         };
+
         if let Some(own) = request.credential_rules
             && let Some(rule) = own.rules.iter().find(decides)
         {
             return decision(rule, DecidedBy::CredentialRules);
         }
+
         let is_explicit_only = anonymous == Some(AnonymousAccess::ExplicitOnly);
         if self.uses_implicit_default && !is_explicit_only {
             return evaluate_default_policy(request, topic);
         }
+
         let mut candidates = match as_anyone {
             true => self.index.candidates_without_client_id(request),
             false => self.index.candidates(request, client_id, topic),
         };
+
         let applies = |rule: &&Rule| match rule.is_for_anonymous {
             true => anonymous.is_some(),
             false => !is_explicit_only || rule.effect == Effect::Deny,
         };
+
         let is_deciding = |place: &usize| self.rules.get(*place).is_some_and(|rule| applies(&rule) && decides(&rule));
         let by_alias = alias.and_then(|alias| self.index.candidates(request, client_id, alias).find(is_deciding));
         let first = candidates.find(is_deciding).into_iter().chain(by_alias).min();

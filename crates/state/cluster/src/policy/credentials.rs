@@ -114,12 +114,14 @@ impl CredentialRules {
             qos: OneOrMany::default(),
             retain: None,
         };
+
         let mut claims: Vec<AclClaim> = Vec::new();
         for (action, topics) in
             [(AclAction::Publish, publish), (AclAction::Subscribe, subscribe), (AclAction::All, both)]
         {
             claims.extend(topics.chunks(RESOURCES_MAX).map(|topics| claim(Effect::Allow, action, topics)));
         }
+
         claims.push(claim(Effect::Deny, AclAction::All, &[]));
         let policies: Vec<Policy> = claims.iter().enumerate().map(|(place, claim)| claim.to_policy(place)).collect();
         CredentialRules::compile(&policies)

@@ -17,6 +17,7 @@ pub fn client_address(peer: IpAddr, forwarded_for: &str, proxies: &[Network]) ->
             _ => break,
         }
     }
+
     address
 }
 
@@ -41,6 +42,7 @@ mod tests {
         assert_eq!(behind("203.0.113.9", "192.0.2.1"), "203.0.113.9", "nobody's proxy");
         assert_eq!(behind("10.0.0.1", ""), "10.0.0.1");
         assert_eq!(behind("10.0.0.1", "192.0.2.1"), "192.0.2.1");
+
         assert_eq!(behind("10.0.0.1", "127.0.0.1, 192.0.2.1"), "192.0.2.1", "the client wrote the first");
         assert_eq!(behind("10.0.0.1", "192.0.2.1:4711,10.2.3.4"), "192.0.2.1", "two proxies");
         assert_eq!(behind("fd00::1", "[2001:db8::7]:443 , ::ffff:10.2.3.4"), "2001:db8::7");

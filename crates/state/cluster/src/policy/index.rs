@@ -61,6 +61,7 @@ impl RuleIndex {
             let named = of_action.map(|(position, rule)| IndexEntry { position, rule, has_client, has_topic });
             ActionIndex::build(&named.collect::<Vec<_>>())
         };
+
         RuleIndex {
             by_action: [Action::Connect, Action::Pub, Action::Sub].map(|action| places(action, true)),
             without_client_id: places(Action::Connect, false),
@@ -72,23 +73,28 @@ impl RuleIndex {
         let of = &self.by_action[request.action as usize];
         let level = topic.split('/').next().unwrap_or(topic);
         let mut lists = Candidates::default();
+
         // A filter that starts with a wildcard can overlap rules with any first level.
         if matches!(level, "+" | "#") {
             lists.add(&of.all);
             return lists;
         }
+
         of.add_user_candidates(request, &mut lists);
         lists.add(of.by_client_id.get(client_id).map_or(&[], Vec::as_slice));
         lists.add(of.by_first_level.get(level).map_or(&[], Vec::as_slice));
+
         // A client id or user name that contains `/` spans several topic levels, so a filter can match its later levels
         // with a wildcard.
         let may_begin_with = |name: &str| topic.starts_with(name) || name.contains('/');
         if may_begin_with(client_id) {
             lists.add(&of.client_id_topics);
         }
+
         if may_begin_with(request.username) {
             lists.add(&of.username_topics);
         }
+
         of.by_client_id_prefix.add_candidates(|all, length| all.get(client_id.get(..*length)?), &mut lists);
         lists
     }
@@ -111,6 +117,7 @@ impl ActionIndex {
                 rest.push(named);
             }
         }
+
         let rest = places.by_client_id_prefix.insert_rules(rest, |named| named.client_id_prefix());
         let rest = places.by_username_prefix.insert_rules(rest, |named| prefix_key(named.rule.username.as_ref()));
         let rest = places
@@ -127,10 +134,12 @@ impl ActionIndex {
             self.by_username.entry(username.into()).or_default().push(position);
             return true;
         }
+
         if let Some(client_id) = rule.client_id.as_ref().filter(|_| has_client).and_then(TextPattern::as_literal) {
             self.by_client_id.entry(client_id.into()).or_default().push(position);
             return true;
         }
+
         let beginnings: Option<Vec<TopicPrefix<'_>>> =
             rule.resources.iter().map(|resource| resource.prefix()).collect();
         let Some(beginnings) = beginnings.filter(|all| has_topic && !all.is_empty()) else { return false };
@@ -144,6 +153,7 @@ impl ActionIndex {
                 list.push(position);
             }
         }
+
         true
     }
 
@@ -191,9 +201,11 @@ impl<L: Ord, K: Ord> PrefixIndex<L, K> {
         for (length, _) in rules.iter().filter_map(|named| key(named)) {
             *counts.entry(length).or_default() += 1;
         }
+
         let mut counts: Vec<(L, usize)> = counts.into_iter().collect();
         counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         self.lengths = counts.into_iter().take(PREFIX_LENGTHS_MAX).map(|(length, _)| length).collect();
+
         let mut rest = Vec::new();
         for named in rules {
             match key(named) {
@@ -203,6 +215,7 @@ impl<L: Ord, K: Ord> PrefixIndex<L, K> {
                 _ => rest.push(named),
             }
         }
+
         rest
     }
 
@@ -252,6 +265,7 @@ impl Iterator for Candidates<'_> {
                 *list = rest;
             }
         }
+
         usize::try_from(next).ok()
     }
 }

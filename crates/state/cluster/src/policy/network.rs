@@ -43,6 +43,7 @@ impl Network {
             Some((address, prefix)) => (address, Some(prefix)),
             None => (text, None),
         };
+
         let address: IpAddr = address.parse().map_err(|_| wrong())?;
         let (bits, width) = bits_of(address);
         let prefix = match prefix {
@@ -50,9 +51,11 @@ impl Network {
             Some(_) => return Err(wrong()),
             None => width,
         };
+
         if prefix > width {
             return Err(wrong());
         }
+
         let mask = u128::MAX.checked_shl(width - prefix).unwrap_or(0);
         Ok(Network { bits: bits & mask, mask, v4: address.is_ipv4() })
     }
@@ -87,6 +90,7 @@ mod tests {
         assert!(!contains("10.1.0.0/16", "10.2.0.1"));
         assert!(contains("10.1.2.3", "10.1.2.3"));
         assert!(!contains("10.1.2.3", "10.1.2.4"));
+
         assert!(contains("0.0.0.0/0", "203.0.113.9"));
         assert!(!contains("0.0.0.0/0", "2001:db8::1"));
         assert!(contains("::/0", "2001:db8::1"));

@@ -36,6 +36,7 @@ impl ProposedPolicies {
         let same_end = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
         let old = old.split_at(old.len() - same_end);
         let new = &new[..new.len() - same_end];
+
         // A moved policy is at one end of the part that differs.
         let ends = [new.first(), new.last()].into_iter().flatten();
         let implied = current.is_empty().then(Policy::default_policy);
@@ -45,6 +46,7 @@ impl ProposedPolicies {
                 probes.push(probe);
             }
         }
+
         ProposedPolicies { stored, probes }
     }
 
@@ -60,6 +62,7 @@ fn probes_of(policy: &Policy) -> impl Iterator<Item = PublishProbe> {
         Some(1) => QoS::AtLeastOnce,
         _ => QoS::AtMostOnce,
     };
+
     let retain = policy.retain == RetainCondition::Retained;
     policy.topic_patterns().map(move |pattern| PublishProbe {
         topic: pattern.replace(['+', '#', '*'], SAMPLE_LEVEL),
@@ -84,8 +87,10 @@ mod tests {
         let policy = |topic: String| Policy { resources: vec![topic], ..Policy::default_policy() };
         let current: Vec<_> = (0..50).map(|number| policy(format!("{number}/${{ClientId}}/#"))).collect();
         assert_eq!(ProposedPolicies::new(&current, current.clone()).probes, []);
+
         let mut changed = current.clone();
         changed.insert(20, policy("new/+".into()));
+
         let probes = ProposedPolicies::new(&current, changed).probes;
         assert_eq!(probes.len(), PROBES_MAX);
         assert_eq!([0, 1].map(|at| probes[at].topic_for("car", "ada")), ["new/~", "20/car/~"]);

@@ -37,19 +37,24 @@ impl Rule {
         if policy.name.is_empty() || policy.name.len() > PATTERN_BYTES_MAX {
             return Err(PolicyError::InvalidName);
         }
+
         if policy.actions.is_empty() {
             return Err(PolicyError::NoAction);
         }
+
         if policy.resources.len() > RESOURCES_MAX {
             return Err(PolicyError::TooManyResources);
         }
+
         if policy.qos.is_empty() {
             return Err(PolicyError::NoQos);
         }
+
         let mut qos = [false; 3];
         for level in &policy.qos {
             *qos.get_mut(usize::from(*level)).ok_or(PolicyError::InvalidQos(*level))? = true;
         }
+
         let is_for_anonymous = policy.is_for_anonymous_clients();
         Ok(Rule {
             name: policy.name.as_str().into(),
@@ -73,6 +78,7 @@ impl Rule {
         if policy.resources.len() > RESOURCES_MAX {
             return Err(PolicyError::TooManyResources);
         }
+
         let literals = policy.resources.iter().filter_map(|topic| topic.strip_prefix(LITERAL_PREFIX));
         let mut patterns = policy.clone();
         patterns.resources.retain(|topic| !topic.starts_with(LITERAL_PREFIX));
@@ -125,6 +131,7 @@ impl Rule {
             }
             Effect::Deny => pattern.overlaps(topic, values),
         };
+
         self.qos[request.qos as usize]
             && (request.action == Action::Sub || self.retain.matches(request.retain))
             && match self.resources.as_slice() {

@@ -33,6 +33,7 @@ struct Entry<'a> {
 pub fn unreachable_policies(policies: &[Policy]) -> Vec<UnreachablePolicy> {
     let entries: Vec<_> = policies.iter().filter_map(Entry::new).collect();
     let last_anonymous = entries.iter().rposition(|entry| entry.rule.is_for_anonymous);
+
     // Long lists have a policy per user or client id, and such policies need not be compared with each other.
     let mut reachable = BTreeMap::<_, Vec<usize>>::new();
     let mut unreachable = Vec::new();
@@ -43,11 +44,13 @@ pub fn unreachable_policies(policies: &[Policy]) -> Vec<UnreachablePolicy> {
         let mut earlier: Vec<usize> = keys.iter().filter_map(|key| reachable.get(key)).flatten().copied().collect();
         let Some(left) = budget.checked_sub(earlier.len()) else { break };
         budget = left;
+
         // Under `AnonymousAccess::ExplicitOnly`, anonymous clients skip the ordinary allow policies.
         let serves_anonymous = later.rule.is_for_anonymous
             || (later.rule.effect == Effect::Deny && later.username == "*" && Some(position) < last_anonymous);
         earlier.retain(|at| entries[*at].includes_clients(later, serves_anonymous));
         earlier.sort_unstable();
+
         match deciders(&entries, &earlier, later.policy, &mut budget) {
             Some(deciders) => unreachable.push(UnreachablePolicy {
                 name: later.policy.name.clone(),
@@ -56,6 +59,7 @@ pub fn unreachable_policies(policies: &[Policy]) -> Vec<UnreachablePolicy> {
             None => reachable.entry((user, id)).or_default().push(position),
         }
     }
+
     unreachable
 }
 
@@ -68,8 +72,10 @@ fn deciders(entries: &[Entry<'_>], earlier: &[usize], later: &Policy, budget: &m
             found.insert(for_action().next()?);
             continue;
         }
+
         for pattern in later.topic_patterns() {
             *budget = budget.checked_sub(for_action().map(|at| entries[at].rule.resources.len().max(1)).sum())?;
+
             let filter = as_text(pattern).replace('*', "#");
             let for_topic: Vec<_> = for_action().filter(|at| entries[*at].includes_topics(pattern, &filter)).collect();
             let accepts = |condition: RetainCondition, retain| *action == Action::Sub || condition.matches(retain);
@@ -81,6 +87,7 @@ fn deciders(entries: &[Entry<'_>], earlier: &[usize], later: &Policy, budget: &m
             }
         }
     }
+
     Some(found)
 }
 
@@ -104,6 +111,7 @@ impl<'a> Entry<'a> {
             true => later.rule.is_for_anonymous,
             false => !serves_anonymous || self.rule.effect == Effect::Deny,
         };
+
         applies
             && includes(&self.rule.username, &later.rule.username, &later.username)
             && includes(&self.rule.client_id, &later.rule.client_id, &later.client_id)
@@ -116,6 +124,7 @@ impl<'a> Entry<'a> {
         {
             return true;
         }
+
         (self.rule.resources.is_empty() && !filter.starts_with('$'))
             || self.policy.resources.iter().any(|own| own == pattern)
             || self.rule.resources.iter().any(|own| own.covers(filter, VARIABLES))
@@ -141,6 +150,7 @@ mod tests {
                 _ => policy.resources.push(word.into()),
             }
         }
+
         policy
     }
 

@@ -86,6 +86,7 @@ impl ResourceBatch {
                 format!("; {action} {}/{}", change.key().kind, change.key().name)
             }));
         }
+
         summary
     }
 }

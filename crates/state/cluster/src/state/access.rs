@@ -15,9 +15,11 @@ impl AccessState {
         if known.contains_key(&id) {
             return Ok(ClusterOutcome::Unchanged);
         }
+
         if known.len() >= AUTHORITIES_MAX {
             return Err(limit_reached(AUTHORITIES_MAX));
         }
+
         known.insert(id, Authority { registered_at: now, changed_at: now, ..authority });
         Ok(ClusterOutcome::Done)
     }
@@ -37,9 +39,11 @@ impl AccessState {
         if !self.authorities.contains_key(id) {
             return Err(ClusterRefusal::UnknownAuthority);
         }
+
         if self.certificates.values().any(|certificate| certificate.authority == id) {
             return Err(ClusterRefusal::AuthorityInUse);
         }
+
         self.authorities.remove(id);
         Ok(ClusterOutcome::Done)
     }
@@ -53,12 +57,15 @@ impl AccessState {
         if self.certificates.contains_key(&id) {
             return Ok(ClusterOutcome::Unchanged);
         }
+
         if !self.authorities.contains_key(&certificate.authority) {
             return Err(ClusterRefusal::UnknownAuthority);
         }
+
         if self.certificates.len() >= DEVICE_CERTIFICATES_MAX {
             return Err(limit_reached(DEVICE_CERTIFICATES_MAX));
         }
+
         let certificate = DeviceCertificate { registered_at: now, changed_at: now, ..certificate };
         self.certificates.insert(id, certificate);
         Ok(ClusterOutcome::Done)
@@ -70,9 +77,11 @@ impl AccessState {
         if certificate.state == state {
             return Ok(ClusterOutcome::Unchanged);
         }
+
         if certificate.state == CertificateState::Revoked {
             return Err(ClusterRefusal::CertificateRevoked);
         }
+
         certificate.state = state;
         certificate.changed_at = now;
         Ok(ClusterOutcome::Done)
@@ -100,10 +109,12 @@ impl AccessState {
             Some(_) => return Err(ClusterRefusal::ConditionFailed),
             None => {}
         }
+
         let of_same_person = self.tokens.values().filter(|other| {
             token.sign_in.as_ref().zip(other.sign_in.as_ref()).is_some_and(|(new, old)| new.is_same_person(old))
         });
         let max = if token.sign_in.is_some() { SIGN_INS_MAX } else { TOKENS_MAX };
+
         if of_same_person.clone().count() >= SIGN_INS_PER_PERSON_MAX {
             let oldest = of_same_person.min_by_key(|other| other.created_at.unix_ms()).map(|other| other.id.clone());
             self.tokens.remove(&oldest.unwrap_or_default());
@@ -111,6 +122,7 @@ impl AccessState {
         {
             return Err(limit_reached(max));
         }
+
         self.tokens.insert(token.id.clone(), token);
         Ok(ClusterOutcome::Done)
     }
@@ -125,6 +137,7 @@ impl AccessState {
                 has_changed = true;
             }
         }
+
         has_changed
     }
 

@@ -14,19 +14,23 @@ impl ClusterState {
     pub(crate) fn apply_managed_request(&mut self, managed: ManagedRequest) -> ChangeResult {
         let ManagedRequest { by, request, only_if, change } = managed;
         self.ensure_not_restoring()?;
+
         // The proposer retried after an unknown outcome, and the first attempt was applied.
         if self.access.audit.iter().rev().any(|record| record.request == request && record.by == by) {
             return Ok(ClusterOutcome::Done);
         }
+
         if !only_if.is_met_by(self.tag_of(&change)) {
             return Err(ClusterRefusal::ConditionFailed);
         }
+
         let format = self.format_version_in_use();
         let described = (change.action(), change.object(format), change.detail(format));
         let outcome = self.apply_managed_change(change)?;
         if outcome == ClusterOutcome::Done {
             self.access.append_audit_record(self.real_now(), by, request, described);
         }
+
         Ok(outcome)
     }
 
@@ -73,6 +77,7 @@ impl ClusterState {
         if !matches!(change, ManagedChange::Note { deed, .. } if deed != AuditAction::ConfirmBackup) {
             self.ensure_format_adopted(change.format_version())?;
         }
+
         let now = self.real_now();
         let max = self.policies_max();
         match change {
@@ -228,17 +233,21 @@ impl ClusterState {
         };
         let created = users.iter().filter(|user| plan(self, user) == UserImportResult::Created);
         self.ensure_can_import_users(created.map(|user| &user.username).collect::<BTreeSet<_>>().len())?;
+
         let mut outcome = ClusterOutcome::Unchanged;
         for user in users {
             if !plan(self, &user).is_change() {
                 continue;
             }
+
             let UserCredentials { username, password_hash: PasswordHash(hash), scram_keys } = user;
+
             // Each addition counts as one revision, which `permissions_revision` cancels out.
             outcome = self
                 .users_mut()
                 .put_with_keys(User { username, password_hash: hash, role: Role::Client }, scram_keys)?;
         }
+
         Ok(outcome)
     }
 
@@ -249,11 +258,13 @@ impl ClusterState {
         let stored = || listed.iter().filter(|policy| import.covers(policy));
         let others = listed.len() - stored().count();
         let stored_at = listed.iter().position(|policy| import.covers(policy));
+
         let default_policy = Policy::default_policy();
         let position = (import.position.map(|position| position as usize))
             .or(stored_at)
             .or_else(|| listed.iter().position(|policy| *policy == default_policy))
             .map_or(others, |position| position.min(others));
+
         let is_same = stored().eq(&import.policies) && stored_at.is_none_or(|stored_at| stored_at == position);
         let result = match stored_at {
             _ if is_same => return Ok(PolicyImportPlan { result: PolicyImportResult::Unchanged, position }),
@@ -261,9 +272,11 @@ impl ClusterState {
             Some(_) if import.replace => PolicyImportResult::Replaced,
             Some(position) => return Ok(PolicyImportPlan { result: PolicyImportResult::Exists, position }),
         };
+
         if others + import.policies.len() > self.policies_max() {
             return Err(limit_reached(self.policies_max()));
         }
+
         Ok(PolicyImportPlan { result, position })
     }
 
@@ -275,6 +288,7 @@ impl ClusterState {
             PolicyChange::Delete { name } => policies::delete(&mut copy, name)?,
             PolicyChange::Move { name, to } => policies::move_to(&mut copy, name, *to)?,
         };
+
         // The proposer stores the end marker before it deletes a policy.
         Ok(if copy.is_empty() { vec![Policy::end_of_list()] } else { copy })
     }

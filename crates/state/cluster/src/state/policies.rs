@@ -27,6 +27,7 @@ pub(super) fn put(stored: &mut Vec<Policy>, max: usize, policy: Policy) -> Chang
             stored.insert(end, policy);
         }
     }
+
     Ok(ClusterOutcome::Done)
 }
 
@@ -43,6 +44,7 @@ pub(super) fn move_to(stored: &mut Vec<Policy>, name: &str, to: u32) -> ChangeRe
     if place == to {
         return Ok(ClusterOutcome::Unchanged);
     }
+
     let policy = stored.remove(place);
     stored.insert(to, policy);
     Ok(ClusterOutcome::Done)
@@ -56,10 +58,12 @@ pub(super) fn merged(stored: &[Policy], max: usize, set: &PolicySet) -> Result<V
     if set.first_misnamed().is_some() {
         return Err(ClusterRefusal::ConditionFailed);
     }
+
     let mut merged = set.merge_into(listed(stored));
     if merged.len() > max {
         return Err(limit_reached(max));
     }
+
     merged.extend(stored.last().filter(|last| last.is_end_marker()).cloned());
     Ok(merged)
 }
@@ -69,9 +73,11 @@ pub(super) fn replace(stored: &mut Vec<Policy>, max: usize, policies: Vec<Policy
     if set.first_misnamed().is_some() {
         return Err(ClusterRefusal::ConditionFailed);
     }
+
     if set.policies.len() > max {
         return Err(limit_reached(max));
     }
+
     set.policies.push(Policy::end_of_list());
     Ok(store(stored, set.policies))
 }
@@ -86,23 +92,28 @@ pub(super) fn store(stored: &mut Vec<Policy>, policies: Vec<Policy>) -> ClusterO
 
 pub(super) fn import(stored: &mut Vec<Policy>, import: PolicyImport, plan: PolicyImportPlan) -> ChangeResult {
     let PolicyImportPlan { result, position } = plan;
+
     // Policy names must stay unique, and an empty prefix would cover the end marker.
     if import.prefix.is_empty() || import.first_misnamed().is_some() {
         return Err(ClusterRefusal::ConditionFailed);
     }
+
     match result {
         PolicyImportResult::Unchanged => return Ok(ClusterOutcome::Unchanged),
         PolicyImportResult::Exists => return Err(ClusterRefusal::ConditionFailed),
         PolicyImportResult::Created | PolicyImportResult::Replaced => {}
     }
+
     // An empty list without the end marker implies the default policy. The import must neither drop that policy nor
     // bring it back.
     if stored.is_empty() {
         stored.push(Policy::default_policy());
     }
+
     if !stored.last().is_some_and(Policy::is_end_marker) {
         stored.push(Policy::end_of_list());
     }
+
     stored.retain(|policy| !import.covers(policy));
     stored.splice(position..position, import.policies);
     Ok(ClusterOutcome::Done)
@@ -154,6 +165,7 @@ mod tests {
                     POLICIES_MAX,
                     &PolicySet { policies: vec![policy.clone()], position: None },
                 );
+
                 assert_eq!(put(&mut state.policies, POLICIES_MAX, policy), Ok(ClusterOutcome::Done));
                 assert_eq!(predicted, Ok(state.policies));
             }

@@ -22,6 +22,7 @@ impl Resources {
                 outcome = ClusterOutcome::Done;
             }
         }
+
         Ok(outcome)
     }
 
@@ -29,24 +30,29 @@ impl Resources {
         if batch.0.len() > RESOURCE_BATCH_MAX {
             return Err(limit_reached(RESOURCE_BATCH_MAX));
         }
+
         if batch.puts().map(|put| put.content.body.0.len()).sum::<usize>() > RESOURCE_BYTES_MAX
             || batch.puts().any(|put| put.content.uses.len() > RESOURCE_USES_MAX)
         {
             return Err(ClusterRefusal::ResourceTooLarge);
         }
+
         let mut pending = Pending::new();
         for (only_if, change) in &batch.0 {
             let stored = self.get(change.key());
             if !only_if.is_met_by(stored.map(|stored| stored.tag)) {
                 return Err(ClusterRefusal::ConditionFailed);
             }
+
             if stored.is_none() && change.as_put().is_none() {
                 return Err(ClusterRefusal::UnknownResource);
             }
+
             if pending.insert(change.key(), change.as_put()).is_some() {
                 return Err(ClusterRefusal::ResourceRepeated { key: change.key().clone() });
             }
         }
+
         self.check_counts(&pending)?;
         self.check_uses(&pending)
     }
@@ -58,6 +64,7 @@ impl Resources {
             let count = counts.entry(&key.kind).or_insert_with(|| self.count(&key.kind));
             *count = count.saturating_sub(1);
         }
+
         for put in pending.values().flatten().filter(|put| self.get(&put.key).is_none()) {
             let count = counts.entry(&put.key.kind).or_insert_with(|| self.count(&put.key.kind));
             *count += 1;
@@ -66,6 +73,7 @@ impl Resources {
                 return Err(limit_reached(limit));
             }
         }
+
         Ok(())
     }
 
@@ -75,9 +83,11 @@ impl Resources {
         if let Some(missing) = needed.find(|used| !will_exist(used)) {
             return Err(ClusterRefusal::UsedResourceMissing { key: missing.clone() });
         }
+
         if pending.values().all(Option::is_some) {
             return Ok(());
         }
+
         let is_deleted = |key: &ResourceKey| pending.get(key).is_some_and(Option::is_none);
         let mut untouched = self.iter().filter(|(key, _)| !pending.contains_key(key));
         match untouched.find(|(_, stored)| stored.content.uses.iter().any(is_deleted)) {

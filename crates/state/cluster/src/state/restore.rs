@@ -22,8 +22,10 @@ pub(crate) fn apply(state: &mut ClusterState, step: RestoreStep) -> ChangeResult
                         &mut state.revocation_lists,
                     );
                 }
+
                 restore.next += 1;
             }
+
             Ok(ClusterOutcome::Restoring { next: restore.next })
         }
         RestoreStep::Complete { backup, accounts } => complete(state, backup, accounts),
@@ -52,13 +54,16 @@ fn begin(state: &mut ClusterState, backup: BackupId, partitions: u16, by: Actor,
             false => Err(ClusterRefusal::OtherRestore),
         };
     }
+
     let present = state.facts.as_ref().map_or(0, |facts| facts.partitions);
     if present != partitions {
         return Err(ClusterRefusal::OtherPartitions { present, wanted: partitions });
     }
+
     if !has_only_bootstrap_data(&state.access, &state.resources) || !state.revocation_lists.0.is_empty() {
         return Err(ClusterRefusal::NotEmpty);
     }
+
     state.verifiers.by_user.clear();
     state.restore = Some(RestoreProgress {
         backup,
@@ -68,6 +73,7 @@ fn begin(state: &mut ClusterState, backup: BackupId, partitions: u16, by: Actor,
         waiting: StagedAccessData::default(),
         completed_at: None,
     });
+
     Ok(ClusterOutcome::Restoring { next: 0 })
 }
 
@@ -86,6 +92,7 @@ fn has_only_bootstrap_data(access: &AccessState, resources: &Resources) -> bool 
         "refresh_logins",
         "sign_in",
     ];
+
     let is_session = |id: &str| audit.iter().any(|record| record.action == "sign_in" && record.object == id);
     block_rules.is_empty()
         && tokens.values().all(|token| token.sign_in.is_some())
@@ -106,21 +113,26 @@ fn complete(state: &mut ClusterState, backup: BackupId, accounts: u32) -> Change
     if restore.completed_at.is_some() {
         return Ok(ClusterOutcome::Unchanged);
     }
+
     if restore.next != accounts {
         return Ok(ClusterOutcome::Restoring { next: restore.next });
     }
+
     restore.completed_at = Some(time);
     let by = restore.by.clone();
     let StagedAccessData { mut users, policies, access } = std::mem::take(&mut restore.waiting);
+
     // If the backup has no administrator, keep the current ones so that operators are not locked out.
     if !users.values().any(|user| user.role == Role::Admin) {
         let admins = state.users.values().filter(|user| user.role == Role::Admin);
         users.extend(admins.map(|user| (user.username.clone(), user.clone())));
     }
+
     let draining = std::mem::take(&mut state.access.draining);
     state.users = users;
     state.policies = policies;
     state.access = AccessState { draining, ..access };
+
     // No revision decreases, because a restore begins only in a cluster that never had a resource.
     state.resources = std::mem::take(&mut state.staged_resources);
     state.access.append_audit_record(now, by, 0, ("restore", backup.to_string(), String::new()));

@@ -19,13 +19,16 @@ impl RevocationLists {
         if stored.is_some_and(|stored| *stored != list && list.is_older_than(stored)) {
             return Err(ClusterRefusal::OlderRevocationList);
         }
+
         if stored.is_none() && self.0.len() >= LISTS_MAX as usize {
             return Err(ClusterRefusal::TooMany { limit: LISTS_MAX });
         }
+
         let others: usize = self.iter().filter(|other| other.id != list.id).map(|other| other.serials.count()).sum();
         if others + list.serials.count() > TOTAL_SERIALS_MAX as usize {
             return Err(ClusterRefusal::TooMany { limit: TOTAL_SERIALS_MAX });
         }
+
         Ok(list)
     }
 

@@ -227,6 +227,7 @@ impl ClusterState {
         if let Some((node, member)) = self.members.iter().find(|(_, member)| member.leaving) {
             return Some(MissingRedundancy::FormerMember { node: *node, name: member.name.clone() });
         }
+
         let lacks_replica = |(partition, replicas): &(&PartitionId, &Vec<NodeId>)| match replicas.contains(&me) {
             // A partition move that takes no replica away from another node is adding a missing replica.
             true => self.moving.get(partition).is_some_and(BTreeSet::is_empty),
@@ -235,10 +236,12 @@ impl ClusterState {
         if let Some((partition, _)) = self.placement.iter().find(lacks_replica) {
             return Some(MissingRedundancy::UnderReplicated(*partition));
         }
+
         let is_complete = |voters: &BTreeSet<NodeId>| {
             voters.iter().all(|node| self.members.contains_key(node))
                 && (voters.contains(&me) || voters.len() >= REDUNDANT_VOTERS)
         };
+
         (!matches!(cluster_voters, [voters] if is_complete(voters))).then_some(MissingRedundancy::ClusterVoters)
     }
 }

@@ -28,6 +28,7 @@ impl Users<'_> {
             Some(present) if present.password_hash != user.password_hash => _ = self.scram_keys.remove(&user.username),
             _ => {}
         }
+
         self.verifiers.by_user.remove(&user.username);
         self.by_name.insert(user.username.clone(), user);
         Ok(self.bump_access_revision())
@@ -58,10 +59,12 @@ impl Users<'_> {
         if deletes_admin && !self.by_name.values().any(|user| is_admin(user) && !names.contains(&user.username)) {
             return Err(ClusterRefusal::LastAdmin);
         }
+
         names.retain(|name| self.remove_user(name).is_some());
         if names.is_empty() {
             return Ok(ClusterOutcome::Unchanged);
         }
+
         self.deleted.record_all(&names, self.now);
         Ok(self.bump_access_revision())
     }
@@ -87,9 +90,11 @@ impl Users<'_> {
         if user.password_hash != password_hash {
             return Err(ClusterRefusal::ConditionFailed);
         }
+
         if self.scram_keys.get(&username) == Some(&keys) {
             return Ok(ClusterOutcome::Unchanged);
         }
+
         self.scram_keys.insert(username, keys);
         Ok(self.bump_access_revision())
     }
@@ -114,6 +119,7 @@ impl Users<'_> {
             }
             VerifierChange::SetKey { .. } | VerifierChange::Put { .. } => return Err(ClusterRefusal::ConditionFailed),
         }
+
         Ok(ClusterOutcome::Done)
     }
 
@@ -124,19 +130,24 @@ impl Users<'_> {
             let Some(user) = self.by_name.get_mut(&username).filter(|user| user.password_hash == verified.0) else {
                 continue;
             };
+
             // The password is the same, so no revision is counted: caches stay valid and no client is checked again.
             user.password_hash.clone_from(&hash);
             self.verifiers.by_user.remove(&username);
+
             if let Some(keys) = scram_keys {
                 self.set_scram_keys(username, &hash, keys)?;
             }
+
             outcome = ClusterOutcome::Done;
         }
+
         Ok(outcome)
     }
 
     pub(crate) fn apply_batch(&mut self, batch: UserBatch) -> ChangeResult {
         self.check_batch(&batch)?;
+
         let revision = *self.access_revision;
         let mut puts = Vec::new();
         let mut deleted = BTreeSet::new();
@@ -146,13 +157,16 @@ impl Users<'_> {
                 UserChange::Delete(name) => deleted.extend(self.remove_user(&name).map(|user| user.username)),
             }
         }
+
         if !deleted.is_empty() {
             self.deleted.record_all(&deleted, self.now);
             self.bump_access_revision();
         }
+
         for (user, keys) in puts {
             self.put_with_keys(user, keys)?;
         }
+
         Ok(if *self.access_revision == revision { ClusterOutcome::Unchanged } else { ClusterOutcome::Done })
     }
 
@@ -165,15 +179,18 @@ impl Users<'_> {
         if !is_met || names.len() < batch.0.len() {
             return Err(ClusterRefusal::ConditionFailed);
         }
+
         let replaced = || names.iter().filter_map(|name| self.by_name.get(*name));
         if self.by_name.len() - replaced().count() + batch.puts().count() > self.max {
             return Err(limit_reached(self.max));
         }
+
         let is_admin = |user: &User| user.role == Role::Admin;
         let untouched = self.by_name.values().filter(|user| !names.contains(user.username.as_str()));
         if replaced().any(is_admin) && !batch.puts().chain(untouched).any(is_admin) {
             return Err(ClusterRefusal::LastAdmin);
         }
+
         Ok(())
     }
 

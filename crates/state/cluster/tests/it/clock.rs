@@ -113,6 +113,7 @@ fn a_machine_without_a_boot_id_does_not_trust_its_boot_clock() {
 fn a_replica_that_is_ahead_of_a_later_era_goes_back_and_moves_no_peer() {
     let mut leader = rebooted(WALL_MS + YEAR_MS);
     leader.became_leader(2, START);
+
     let time = leader.at(START);
     let mut returning = restarted(&machine("first", HOUR_MS, WALL_MS));
     leader.merge(returning.reading(START), START);
@@ -146,6 +147,7 @@ fn clocks_are_saved_when_one_is_set_and_otherwise_once_a_minute() {
         at: machine("first", 500 + ms, wall_ms),
         readings: [(GroupId(1), reading)].into(),
     };
+
     let running = |ms| later(ms, WALL_MS + ms, synchronized(1, SAVED.plus_ms(ms)));
     assert!(!saved().is_outdated_by(&running(59_000)));
     assert!(saved().is_outdated_by(&running(60_000)));

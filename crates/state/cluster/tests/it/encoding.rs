@@ -14,6 +14,7 @@ fn policy() -> Policy {
 fn every_change_keeps_its_number_and_survives_the_encoding() {
     let name = || "x".to_owned();
     let node = NodeId(1);
+
     let addresses = NodeAddresses::default;
     let user = User { username: name(), password_hash: "$h".to_owned(), role: Role::Operator };
     let after = Incarnation(4);
@@ -31,6 +32,7 @@ fn every_change_keeps_its_number_and_survives_the_encoding() {
         (11, ClusterChange::Leave { node }),
         (12, ClusterChange::ConfirmPlacement { partition: PartitionId(1), replicas: vec![node] }),
     ];
+
     for (number, change) in changes {
         let bytes = postcard::to_stdvec(&change).unwrap();
         assert_eq!(bytes[0], number, "{change}");

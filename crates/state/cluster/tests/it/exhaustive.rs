@@ -213,6 +213,7 @@ impl Moment {
             self.proposals.retain(|earlier| !is_silence || earlier.term != term || !earlier.is_silence());
             self.proposals.push(proposal);
         }
+
         self.proposals.sort();
         self.proposals.dedup();
     }
@@ -234,6 +235,7 @@ impl World {
             policies: Vec::new(),
             offline_record_keep_s: 1,
         };
+
         let mut state = ClusterState::default();
         let change = ClusterChange::Form(Box::new(founding));
         state.apply(LogIndex(1), ClusterCommand { at: ClusterTime(1), change });
@@ -289,12 +291,15 @@ impl World {
     fn lead(&self, moment: &mut Moment, who: usize) {
         let leader = &mut moment.leaders[who];
         leader.term = Some(moment.term);
+
         if self.shells != Shells::LeadWithoutWaiting {
             leader.table.became_leader(boot(moment.now));
             return;
         }
+
         // Pretends to have led for long, and to have heard nothing.
         leader.table.became_leader(boot(moment.now - 9));
+
         for past in moment.now - 9..moment.now {
             leader.table.tick(boot(past), &moment.cluster);
         }
@@ -306,8 +311,10 @@ impl World {
             let committed: Vec<_> = moment.proposals.extract_if(.., |proposal| proposal.term == moment.term).collect();
             committed.iter().for_each(|proposal| _ = moment.apply(proposal.change()));
         }
+
         moment.term += 1;
         moment.leader = who;
+
         // What a deposed leader still believes or proposes changes nothing while the rules are kept.
         let keeps_the_rules = !matches!(self.shells, Shells::AcknowledgeWhenDeposed | Shells::ForwardProposals);
         if keeps_the_rules {
@@ -317,6 +324,7 @@ impl World {
             deposed.term = None;
             deposed.table.stepped_down();
         }
+
         self.lead(moment, who);
     }
 
@@ -327,6 +335,7 @@ impl World {
         if !leads && self.shells != Shells::AcknowledgeWhenDeposed {
             return;
         }
+
         let owner = Owner { node: NODE, incarnation };
         let received = ReceivedHeartbeat { owner, at: boot(at), configured_lease_ms: self.wanted_ms, process: None };
         let reception = moment.leaders[by].table.heartbeat(received, &moment.cluster);
@@ -346,6 +355,7 @@ impl World {
             }
             _ => return,
         };
+
         moment.heartbeats.push(Heartbeat::Acknowledged { incarnation, sent_at, lease_ms });
     }
 
@@ -354,15 +364,18 @@ impl World {
         if !again {
             moment.registrations.remove(which);
         }
+
         if self.shells == Shells::RegisterAfterAnything {
             after = moment.cluster.last_incarnation(NODE);
         }
+
         let addresses = NodeAddresses::default();
         let change = ClusterChange::RegisterIncarnation { node: NODE, directory: directory(1), addresses, after };
         let outcome = moment.apply(change);
         if !answered || !moment.needs_incarnation() {
             return;
         }
+
         match outcome {
             ClusterOutcome::Registered { incarnation } => {
                 moment.knows = incarnation;
@@ -394,6 +407,7 @@ impl Model for World {
             registrations: vec![Incarnation(0)],
             pause: PauseFacts::default(),
         };
+
         moment.leaders[0].term = Some(1);
         moment.leaders[0].table.became_leader(boot(BEGIN));
         self.register(&mut moment, 0, false, true);
@@ -405,9 +419,11 @@ impl Model for World {
         if moment.now < BEGIN + self.units {
             actions.push(Step::Pass);
         }
+
         if !moment.needs_incarnation() && moment.heartbeats.len() < self.heartbeats {
             actions.extend([Step::Send(0), Step::Send(1)]);
         }
+
         for (which, heartbeat) in moment.heartbeats.iter().enumerate() {
             actions.push(match heartbeat {
                 Heartbeat::Sent { .. } => Step::Receive(which),
@@ -415,6 +431,7 @@ impl Model for World {
                 Heartbeat::Acknowledged { .. } => Step::Hear(which),
             });
         }
+
         if moment.term <= self.elections {
             for who in [0, 1] {
                 actions.push(Step::Elect { who, with_entries: false });
@@ -423,20 +440,24 @@ impl Model for World {
                 }
             }
         }
+
         actions.extend((0..moment.proposals.len()).map(Step::CommitProposal));
         if self.returns && !moment.restarted {
             actions.push(Step::Restart);
         }
+
         let may_register =
             moment.needs_incarnation() || (self.shells == Shells::RegisterWhilePaused && moment.is_paused());
         if self.returns && may_register && moment.registrations.len() < 2 {
             actions.push(Step::Register);
         }
+
         for which in 0..moment.registrations.len() {
             for (again, answered) in [(false, true), (false, false), (true, true)] {
                 actions.push(Step::CommitRegistration { which, again, answered });
             }
         }
+
         self.pause_actions(moment, actions);
     }
 
@@ -468,6 +489,7 @@ impl Model for World {
                 if !moment.lease.is_renewed(boot(moment.now)) {
                     moment.pause.must_know_kick = moment.pause.is_kicked;
                 }
+
                 moment.lease.record_acknowledgement(incarnation, boot(sent_at), terms, boot(moment.now));
             }
             Step::Elect { who, with_entries } => self.elect(&mut moment, who, with_entries),
@@ -489,8 +511,10 @@ impl Model for World {
             Step::LoseQuorum => moment.pause.quorum_lost_at = Some(moment.now),
             Step::RegainQuorum => moment.pause.quorum_regained_at = Some(moment.now),
         }
+
         moment.heartbeats.sort();
         moment.registrations.sort();
+
         // Nothing that happens later depends on a clock's reading that has passed unnoticed.
         moment.lease.check_ended(boot(moment.now));
         Some(moment)
@@ -509,19 +533,23 @@ impl Model for World {
                 moment.retired() == moment.cluster.last_incarnation(NODE)
             }),
         ];
+
         if self.returns {
             properties.push(Property::sometimes(RETURNS, |_, moment: &Moment| moment.serves() > Some(Incarnation(1))));
         }
+
         if self.pause_ms > 0 {
             properties.push(Property::sometimes(RESUMES, |_, moment: &Moment| moment.pause.has_resumed));
             properties.push(Property::always(CAUGHT_UP, |_, moment: &Moment| !moment.pause.has_missed_kick));
         }
+
         if self.outage {
             properties.push(Property::always(SURVIVES, |_, moment: &Moment| !moment.pause.has_expired_unfairly));
             properties.push(Property::sometimes(OUTLASTS, |_, moment: &Moment| {
                 moment.pause.has_resumed && moment.pause.outage_end().is_some() && moment.serves().is_some()
             }));
         }
+
         properties
     }
 }

@@ -31,6 +31,7 @@ fn described(words: &[&str], known: &BTreeMap<String, Hello>) -> Hello {
     hello.expect_nodes = number(words, "expect", 3);
     hello.partitions = number(words, "partitions", 6);
     hello.replicas = number(words, "replicas", 3);
+
     hello.lease_ms = number(words, "lease", 5_000);
     hello.seeds_hash = number(words, "seeds", 1);
     hello.formed = value(words, "formed").and_then(|text| text.split_once('/')).map(|(id, labels)| FormedCluster {
@@ -41,6 +42,7 @@ fn described(words: &[&str], known: &BTreeMap<String, Hello>) -> Hello {
             .map(|(id, h)| KnownMember { id: NodeId(id), name: h.name.clone(), directory: h.directory })
             .collect(),
     });
+
     hello
 }
 
@@ -75,6 +77,7 @@ fn an_empty_node_bootstraps_joins_or_waits() {
         let hello = described(&words, &known);
         known.insert(words[0].to_owned(), hello);
     }
+
     check("formation.txt", |line| {
         let (me, heard) = line.split_once(" hears").unwrap();
         let seeds = heard.split_whitespace().enumerate();
@@ -84,6 +87,7 @@ fn an_empty_node_bootstraps_joins_or_waits() {
                 hello: known.get(label).cloned(),
             })
             .collect();
+
         told(decide(&known[me], &answers))
     });
 }
@@ -122,6 +126,7 @@ proptest! {
         let count = u16::try_from(names.len()).unwrap();
         let mut hellos: Vec<Hello> = (1..).zip(&names).map(|(dir, name)| hello(name, dir)).collect();
         hellos.iter_mut().for_each(|hello| hello.expect_nodes = count);
+
         let plan = plan_of(&hellos[0], &hellos);
         for mine in &hellos {
             let mut heard = hellos.clone();
@@ -130,6 +135,7 @@ proptest! {
             prop_assert_eq!(&same, &plan);
             prop_assert!(same.id_of(mine.directory).is_some());
         }
+
         let ids: Vec<u64> = plan.members.iter().map(|member| member.id.0).collect();
         prop_assert_eq!(ids, (1..=u64::from(count)).collect::<Vec<_>>());
         prop_assert!(plan.members.is_sorted_by_key(|member| member.name.clone()));

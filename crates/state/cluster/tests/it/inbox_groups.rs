@@ -81,11 +81,14 @@ fn a_move_ends_when_both_groups_have_arrived_in_either_order() {
         for change in [found(), confirm(inboxes, &[OLD]), place(&[NEW]), confirm(first, &[NEW])] {
             assert_eq!(cluster.apply(change), ClusterOutcome::Done);
         }
+
         assert_eq!(cluster.apply(confirm(first, &[NEW])), ClusterOutcome::Unchanged, "a repeat");
         assert_eq!(cluster.apply(confirm(second, &[OLD])), ClusterOutcome::Unchanged, "a late report");
         assert!(!cluster.state.hosts(first, OLD) && cluster.state.hosts(second, OLD));
+
         let held = ClusterOutcome::Refused(ClusterRefusal::HoldsReplicas { partitions: 1 });
         assert_eq!(cluster.apply(ClusterChange::RemoveMember { node: OLD }), held);
+
         cluster.apply(confirm(second, &[NEW]));
         assert_eq!(cluster.apply(ClusterChange::RemoveMember { node: OLD }), ClusterOutcome::Done);
     }
@@ -117,9 +120,11 @@ fn format_7_is_adopted_after_the_inbox_groups_and_only_if_every_member_agreed() 
     let adopt = |asked: &[NodeId]| ClusterChange::AdoptFormat { version: 7, asked: asked.iter().copied().collect() };
     let mut cluster = two_members();
     assert_eq!(cluster.apply(adopt(&[OLD, NEW])), ClusterOutcome::Unchanged);
+
     cluster.apply(found());
     assert_eq!(cluster.apply(adopt(&[OLD])), ClusterOutcome::Unchanged);
     assert_eq!(cluster.apply(adopt(&[OLD, NEW])), ClusterOutcome::Done);
     assert_eq!(cluster.state.format_version_in_use(), 7);
+
     hold_in(7, "format-changes", &[("format 7 is adopted", adopt(&[OLD, NEW]))]);
 }

@@ -33,6 +33,7 @@ impl World {
             directory: directory(u8::try_from(id).unwrap()),
             addresses: NodeAddresses::default(),
         };
+
         let founding = ClusterBootstrap {
             cluster_id: "c".to_owned(),
             name: "lab".to_owned(),
@@ -45,6 +46,7 @@ impl World {
             policies: Vec::new(),
             offline_record_keep_s: 1,
         };
+
         let mut world = World { state: ClusterState::default(), index: 0, table: LeaseTable::default() };
         world.apply(ClusterChange::Form(Box::new(founding)));
         (1..=nodes).for_each(|node| world.register(NodeId(node)));
@@ -90,6 +92,7 @@ impl World {
                 }
             }
         }
+
         None
     }
 
@@ -116,12 +119,15 @@ fn a_new_leader_continues_the_lease_timeout_of_its_predecessor() {
     assert_eq!(world.beat(OWNER, 1_000), LeaseDecision::Acknowledged(terms(5_000)));
     assert_eq!(world.ticked(1_100, 4_000), None);
     assert!(world.state.silence_of(OWNER).noted_ms == Some(1_300));
+
     // One leader after the other, each for a moment.
     for now in (4_000..6_400).step_by(300) {
         world.elect(now);
         assert_eq!(world.ticked(now, now + 200), None);
     }
+
     world.elect(6_400);
+
     // It had met the entry one look after the leader that wrote it.
     assert_eq!(world.ticked(6_400, 60_000), Some(6_600));
 }
@@ -148,21 +154,27 @@ fn a_paused_leader_counts_the_elapsed_time() {
 fn a_silent_node_is_acknowledged_after_its_recovery_is_committed() {
     let mut world = World::new(5_000, 1);
     assert_eq!(world.beat(OWNER, 0), LeaseDecision::Acknowledged(terms(5_000)));
+
     let found = world.look(1_250);
     let silent = LivenessChange::Silent { owner: OWNER, number: 1, silent_ms: 1_250 };
     assert_eq!(found, [ClusterChange::Liveness(Box::new(silent))]);
+
     // It is on its way into the log, and may get there at any time.
     assert_eq!(world.beat(OWNER, 1_300), LeaseDecision::MustEndSilence(1));
+
     let heard = || ClusterChange::Liveness(Box::new(LivenessChange::Heard { owner: OWNER, number: 1 }));
     assert_eq!(world.apply(heard()), ClusterOutcome::Done);
     assert_eq!(world.beat(OWNER, 1_300), LeaseDecision::Acknowledged(terms(5_000)));
+
     // What comes late says nothing about now.
     assert_eq!(world.apply(found[0].clone()), ClusterOutcome::Unchanged);
     assert_eq!(world.ticked(1_400, 2_400), None);
     assert_eq!(world.ticked(2_500, 60_000), Some(6_800));
+
     // The same where another leader had noted it.
     let mut world = World::new(5_000, 1);
     assert_eq!(world.ticked(0, 2_000), None);
+
     world.elect(2_000);
     assert_eq!(world.beat(OWNER, 2_100), LeaseDecision::MustEndSilence(1));
     assert_eq!(world.apply(heard()), ClusterOutcome::Done);
@@ -175,12 +187,15 @@ fn an_expired_lease_is_not_renewed() {
     let mut world = World::new(5_000, 1);
     assert_eq!(world.look(0), []);
     assert_eq!(world.look(5_500), [RETIRED]);
+
     // Its retirement may be under way: an acknowledgement now would let it serve beyond.
     assert_eq!(world.beat(OWNER, 5_550), LeaseDecision::Refused);
     assert_eq!(world.look(5_600), [RETIRED]);
+
     // The next incarnation is another matter.
     world.apply(RETIRED);
     world.register(NODE);
+
     let second = Owner { incarnation: Incarnation(2), ..OWNER };
     assert_eq!(world.beat(second, 5_650), LeaseDecision::Acknowledged(terms(5_000)));
     assert_eq!(world.look(5_700), []);
@@ -202,29 +217,36 @@ fn a_heartbeat_from_before_the_term_counts_from_the_term_start() {
 fn the_leader_uses_the_longer_lease_while_the_duration_changes() {
     let mut world = World::new(3_000, 2);
     let other = Owner { node: NodeId(2), incarnation: FIRST };
+
     // One file was changed; the other one comes later.
     assert_eq!(world.beat_wanting(OWNER, 100, 15_000), LeaseDecision::Acknowledged(terms(3_000)));
     assert_eq!(world.beat_wanting(other, 100, 3_000), LeaseDecision::Acknowledged(terms(3_000)));
     assert_eq!(world.look(200), []);
     assert_eq!(world.beat_wanting(other, 300, 15_000), LeaseDecision::Acknowledged(terms(3_000)));
+
     let set = |lease_ms| ClusterChange::Liveness(Box::new(LivenessChange::SetLease { lease_ms }));
     assert_eq!(world.look(400), [set(15_000)]);
+
     world.apply(set(15_000));
     assert_eq!((world.state.granted_lease_ms(), world.state.longest_lease_ms()), (15_000, 15_000));
     assert_eq!(world.beat_wanting(OWNER, 500, 15_000), LeaseDecision::Acknowledged(terms(15_000)));
     assert_eq!(world.beat_wanting(other, 500, 15_000), LeaseDecision::Acknowledged(terms(15_000)));
+
     // And back: whoever was granted the longer one may hold it for as long as it lasts.
     for owner in [OWNER, other] {
         _ = world.beat_wanting(owner, 600, 4_000);
     }
     assert_eq!(world.look(700), [set(4_000)]);
+
     world.apply(set(4_000));
     assert_eq!((world.state.granted_lease_ms(), world.state.longest_lease_ms()), (4_000, 15_000));
+
     let mut settled_at = None;
     for now in (800..40_000).step_by(100) {
         for owner in [OWNER, other] {
             assert_eq!(world.beat_wanting(owner, now, 4_000), LeaseDecision::Acknowledged(terms(4_000)));
         }
+
         for change in world.look(now) {
             world.apply(change);
             settled_at = settled_at.or(Some(now));
@@ -237,11 +259,13 @@ fn the_leader_uses_the_longer_lease_while_the_duration_changes() {
 fn a_lease_runs_from_the_sending_of_the_last_acknowledged_heartbeat() {
     let mut lease = NodeLease::new(terms(5_000));
     assert_eq!((lease.incarnation(), lease.valid_until()), (None, None));
+
     lease.start_incarnation(FIRST);
     assert!(!lease.may_serve(FIRST, BootTime(0)), "not before the first acknowledgement");
     assert!(!lease.check_ended(BootTime(90_000)), "nor is there a lease to run out");
     assert!(lease.record_acknowledgement(FIRST, BootTime(1_000), terms(5_000), BootTime(1_800)));
     assert_eq!(lease.valid_until(), Some(BootTime(6_000)));
+
     assert!(
         lease.record_acknowledgement(FIRST, BootTime(500), terms(5_000), BootTime(1_900)),
         "a late acknowledgement shortens nothing"
@@ -257,17 +281,21 @@ fn an_expired_incarnation_never_revives() {
     let mut lease = NodeLease::new(terms(5_000));
     lease.start_incarnation(FIRST);
     assert!(lease.record_acknowledgement(FIRST, BootTime(0), terms(5_000), BootTime(10)));
+
     // The machine was suspended; the first thing it handles afterwards is an acknowledgement.
     assert!(!lease.record_acknowledgement(FIRST, BootTime(4_999), terms(5_000), BootTime(5_000)));
     assert!(!lease.record_acknowledgement(FIRST, BootTime(5_100), terms(5_000), BootTime(5_200)));
     assert_eq!(lease.valid_until(), None);
+
     lease.start_incarnation(FIRST);
     assert!(
         !lease.record_acknowledgement(FIRST, BootTime(5_300), terms(5_000), BootTime(5_400)),
         "not even when started again"
     );
+
     lease.start_incarnation(Incarnation(2));
     assert!(lease.record_acknowledgement(Incarnation(2), BootTime(5_500), terms(5_000), BootTime(5_600)));
+
     lease.revoke();
     assert!(!lease.record_acknowledgement(Incarnation(2), BootTime(5_700), terms(5_000), BootTime(5_800)));
 }
@@ -350,16 +378,19 @@ proptest! {
         happenings.extend(heartbeats.iter().map(|(at, there, back)| {
             (us(*at) + us(*there), Happening::Received { sent_us: us(*at), answer_us: us(*back) })
         }));
+
         happenings.extend(ticks.iter().scan(0, |now, gap| {
             *now += us(*gap);
             Some((*now, Happening::Ticked))
         }));
         happenings.sort();
+
         let mut world = World::new(lease_ms, 1);
         let mut tables = [LeaseTable::default(), LeaseTable::default()];
         let mut leader = 0;
         let mut lease = NodeLease::new(terms(lease_ms));
         lease.start_incarnation(FIRST);
+
         let mut lease_end = None;
         let mut retired_at = None;
         while !happenings.is_empty() {
@@ -379,6 +410,7 @@ proptest! {
                         }
                         world.apply(change);
                     }
+
                     for who in [0, 1] {
                         if who != leader {
                             prop_assert_eq!(tables[who].tick(read(who), &world.state), []);
@@ -393,6 +425,7 @@ proptest! {
                         world.apply(ClusterChange::Liveness(Box::new(heard)));
                         reception = tables[leader].heartbeat(received, &world.state);
                     }
+
                     if reception == LeaseDecision::Acknowledged(terms(lease_ms)) {
                         happenings.push((now + answer_us, Happening::Acknowledged { sent_us }));
                         happenings.sort();
@@ -404,6 +437,7 @@ proptest! {
                 }
             }
         }
+
         if let (Some(end), Some(retired)) = (lease_end, retired_at) {
             let closing = terms(lease_ms).closing_ms() * 1_000;
             let found = invariants::lease_ends_before_retirement(BootTime(end), closing, BootTime(retired));

@@ -26,6 +26,7 @@ pub(crate) fn check(file: &str, mut carry_out: impl FnMut(&str) -> String) {
             fresh.push_str(&format!("{line}\n"));
         }
     }
+
     if rewriting() {
         fs::write(&path, &fresh).unwrap();
     } else {

@@ -21,6 +21,7 @@ proptest! {
         let nodes = nodes(count);
         let placement = initial_placement(&nodes, partitions, replicas);
         prop_assert_eq!(placement.len(), usize::from(partitions));
+
         let mut held: BTreeMap<NodeId, u32> = nodes.iter().map(|node| (*node, 0)).collect();
         let mut led = held.clone();
         for set in placement.values() {
@@ -30,6 +31,7 @@ proptest! {
             set.iter().for_each(|node| *held.get_mut(node).unwrap() += 1);
             *led.get_mut(&set[0]).unwrap() += 1;
         }
+
         prop_assert!(difference(&held) <= 1, "replicas {:?}", held);
         prop_assert!(difference(&led) <= 1, "leaders {:?}", led);
     }

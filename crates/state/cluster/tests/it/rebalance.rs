@@ -29,15 +29,19 @@ fn settle(
         let layout =
             Layout { nodes: nodes.clone(), placement: &placement, replication_factor, moving: BTreeSet::new() };
         let Some((partition, next)) = layout.next_move() else { return (placement, given) };
+
         let before = &placement[&partition];
         let distinct: BTreeSet<&NodeId> = next.iter().collect();
         assert!(distinct.len() == next.len() && !next.is_empty(), "{next:?}");
         assert_ne!(before, &next, "a move changes something");
+
         let fresh = next.iter().filter(|node| !before.contains(node)).count();
         assert!(fresh <= 1, "one replica at a time: {before:?} to {next:?}");
+
         given += fresh;
         placement.insert(partition, next);
     }
+
     panic!("the moves do not end");
 }
 
@@ -67,15 +71,19 @@ proptest! {
                 standing.must_leave = true;
             }
         }
+
         let remaining = nodes.values().filter(|standing| !standing.must_leave).count();
         prop_assume!(remaining > 0);
+
         let (placement, _) = settle(&nodes, initial_placement(&ids(before), partitions, wanted), wanted);
         for set in placement.values() {
             prop_assert_eq!(set.len(), remaining.min(usize::from(wanted)));
             prop_assert!(set.iter().all(|node| !nodes[node].must_leave));
         }
+
         let held = counts(&nodes, placement.values().flatten().copied());
         prop_assert!(difference(&held) <= 1, "replicas {:?}", held);
+
         let led = counts(&nodes, placement.values().filter_map(|set| set.first().copied()));
         prop_assert!(difference(&led) <= 1, "leaders {:?}", led);
     }
@@ -95,6 +103,7 @@ proptest! {
         let nodes: BTreeMap<NodeId, PlacementNode> = (1..).map(NodeId).zip(&zones).map(|(node, zone)| {
             (node, PlacementNode { zone: Some(format!("z{zone}")), ..staying() })
         }).collect();
+
         let distinct = zones.iter().collect::<BTreeSet<_>>().len();
         let placement = initial_placement(&ids(zones.len() as u64), partitions, 3);
         let (placement, _) = settle(&nodes, placement, 3);
@@ -116,9 +125,11 @@ fn a_fourth_node_takes_no_more_than_its_share() {
 fn a_replaced_node_transfers_all_replicas_to_its_successor() {
     let mut nodes: BTreeMap<NodeId, PlacementNode> = ids(4).into_iter().map(|node| (node, staying())).collect();
     nodes.insert(NodeId(2), PlacementNode { must_leave: true, ..PlacementNode::default() });
+
     let before = initial_placement(&ids(3), 6, 3);
     let (placement, given) = settle(&nodes, before.clone(), 3);
     assert_eq!(given, 6);
+
     for (partition, set) in placement {
         let kept = before[&partition].iter().filter(|node| set.contains(node)).count();
         assert_eq!(kept, 2, "those that stay, stay");
@@ -143,6 +154,7 @@ fn a_moving_partition_is_replanned_only_for_leaving_members() {
         Layout { nodes: nodes.clone(), placement: &placement, replication_factor: 3, moving: busy.clone() }.next_move()
     };
     assert_eq!(plan(&nodes), None);
+
     nodes.insert(NodeId(1), PlacementNode { must_leave: true, ..PlacementNode::default() });
     assert!(plan(&nodes).is_some_and(|(_, set)| !set.contains(&NodeId(1)) && set.contains(&NodeId(4))));
 }
@@ -151,6 +163,7 @@ fn a_moving_partition_is_replanned_only_for_leaving_members() {
 fn moves_to_a_member_that_leaves_are_redirected_at_the_limit_and_no_other_move_begins() {
     let mut nodes: BTreeMap<NodeId, PlacementNode> = ids(5).into_iter().map(|node| (node, staying())).collect();
     nodes.insert(NodeId(4), PlacementNode { must_leave: true, ..PlacementNode::default() });
+
     let with_leaver = vec![NodeId(1), NodeId(2), NodeId(4)];
     let mut placement: Placement = (0..3).map(|partition| (PartitionId(partition), with_leaver.clone())).collect();
     let busy = BTreeSet::from([PartitionId(1), PartitionId(2)]);
@@ -158,11 +171,13 @@ fn moves_to_a_member_that_leaves_are_redirected_at_the_limit_and_no_other_move_b
         Layout { nodes: nodes.clone(), placement, replication_factor: 3, moving: busy.clone() }
             .next_move_with_limit(moves_max)
     };
+
     for expected in &busy {
         let (partition, replicas) = plan(&placement, 2).unwrap();
         assert!(partition == *expected && !replicas.contains(&NodeId(4)), "{partition}: {replicas:?}");
         placement.insert(partition, replicas);
     }
+
     assert_eq!(plan(&placement, 2), None);
     assert_eq!(plan(&placement, 3).unwrap().0, PartitionId(0));
 }

@@ -88,11 +88,14 @@ fn a_resource_is_refused_until_the_cluster_has_adopted_the_format_of_its_body() 
 fn a_change_raises_the_revision_of_its_kind_but_not_that_of_permissions() {
     let mut cluster = with_format_7();
     let permissions = cluster.state.permissions_revision();
+
     for (request, change) in (1..).zip([put("a", "1", &[]), put("b", "not JSON", &[]), put("a", "2", &[])]) {
         assert_eq!(cluster.always(request, change), ClusterOutcome::Done);
     }
+
     assert_eq!(cluster.always(4, put("b", "not JSON", &[])), ClusterOutcome::Unchanged);
     assert_eq!(change_order(&cluster.state), ["b", "a"]);
+
     cluster.always(5, delete("a"));
     cluster.always(6, delete("b"));
     assert_eq!(cluster.always(7, delete("b")), refused(ClusterRefusal::UnknownResource));
@@ -126,9 +129,11 @@ fn count_and_size_are_limited() {
         cluster.always(request, put(name, "1", &[]));
     }
     assert_eq!(cluster.always(4, put("d", "1", &[])), refused(ClusterRefusal::TooMany { limit: COUNT_MAX }));
+
     let largest = "x".repeat(RESOURCE_BYTES_MAX);
     assert_eq!(cluster.always(5, put("a", &largest, &[])), ClusterOutcome::Done);
     assert_eq!(cluster.always(6, put("a", &(largest + "x"), &[])), refused(ClusterRefusal::ResourceTooLarge));
+
     let swap = batch([ResourceChange::Put(resource("d", "1", &[])), ResourceChange::Delete(key("a"))]);
     assert_eq!(cluster.always(7, swap), ClusterOutcome::Done);
 }
@@ -138,9 +143,11 @@ fn a_used_resource_cannot_be_deleted_and_a_missing_one_cannot_be_used() {
     let mut cluster = with_format_7();
     let missing = ClusterRefusal::UsedResourceMissing { key: key("a") };
     assert_eq!(cluster.always(1, put("b", "1", &["a"])), refused(missing));
+
     cluster.always(2, put("a", "1", &[]));
     cluster.always(3, put("b", "1", &["a"]));
     assert_eq!(cluster.always(4, delete("a")), refused(ClusterRefusal::ResourceInUse { by: key("b") }));
+
     cluster.always(5, put("b", "2", &[]));
     assert_eq!(cluster.always(6, delete("a")), ClusterOutcome::Done);
 }
@@ -159,9 +166,11 @@ fn a_batch_takes_effect_entirely_or_not_at_all_and_has_one_audit_record() {
         assert_eq!(cluster.always(1, change), refused(refusal));
         assert_eq!(cluster.state.resources().revision(), 0);
     }
+
     assert_eq!(cluster.always(2, batch([user, used])), ClusterOutcome::Done);
     assert_eq!(change_order(&cluster.state), ["b", "a"]);
     assert_eq!(cluster.always(3, batch(["a", "b"].map(key).map(ResourceChange::Delete))), ClusterOutcome::Done);
+
     let audit: Vec<_> = cluster.state.access().audit().iter().map(|one| (&*one.object, &*one.detail)).collect();
     assert_eq!(audit, [(KIND, "2 put, 0 deleted"), (KIND, "0 put, 2 deleted")]);
 
@@ -179,12 +188,15 @@ fn a_restore_keeps_resources_and_their_order_of_change() {
         old.always(request, change);
     }
     assert_eq!(old.apply(begin()), refused(ClusterRefusal::NotEmpty));
+
     let mut new = with_format_7();
     new.apply(begin());
     new.apply(accounts(old.state.clone().into_restore_items().collect()));
     assert_eq!(new.state.resources().count(KIND), 0, "nothing takes effect before the end");
+
     new.apply(complete());
     assert_eq!(new.state.resources(), old.state.resources());
+
     new.always(9, put("a", "2", &[]));
     assert_eq!(change_order(&new.state), ["c", "b", "a"]);
 }

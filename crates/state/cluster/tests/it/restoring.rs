@@ -57,6 +57,7 @@ fn policy(name: &str) -> Policy {
 fn items() -> Vec<RestoredItem> {
     let mut old = Cluster::new();
     old.always(1, ManagedChange::PutUser(user("dev", Role::Client)));
+
     let keys = ScramKeys { salt: vec![1], iterations: 300, stored_key: [3; 32], server_key: [4; 32] };
     old.always(
         2,
@@ -66,12 +67,14 @@ fn items() -> Vec<RestoredItem> {
             keys,
         },
     );
+
     old.always(3, ManagedChange::PutPolicy(Box::new(policy("second"))));
     old.always(4, ManagedChange::PutPolicy(Box::new(policy("first"))));
     old.always(5, ManagedChange::MovePolicy { name: "first".to_owned(), to: 0 });
     old.always(6, ManagedChange::PutBlockRule(Box::new(block("b", None))));
     old.always(7, ManagedChange::AddToken(Box::new(token("t", None))));
     old.always(8, ManagedChange::RegisterAuthority { id: "a1".to_owned(), authority: Box::new(authority()) });
+
     old.always(
         9,
         ManagedChange::RegisterCertificate {
@@ -79,6 +82,7 @@ fn items() -> Vec<RestoredItem> {
             certificate: Box::new(certificate(CertificateState::Active)),
         },
     );
+
     old.state.into_restore_items().collect()
 }
 
@@ -130,6 +134,7 @@ fn restore_is_rejected_with_a_different_layout_or_existing_users() {
     let mut cluster = Cluster::new();
     let shape = ClusterRefusal::OtherPartitions { present: 1, wanted: 2 };
     assert_eq!(cluster.apply(begin(BACKUP, 2)), refused(shape));
+
     let note = ManagedChange::Note { deed: AuditAction::TakeBackup, object: String::new(), detail: String::new() };
     cluster.always(1, note);
     cluster.always(2, ManagedChange::PutUser(user("dev", Role::Client)));
@@ -147,6 +152,7 @@ fn the_initiator_can_abort_an_incomplete_restore() {
     assert_eq!(cluster.apply(abandon(9)), ClusterOutcome::Done);
     assert!(cluster.state.restore().is_none());
     assert_eq!(cluster.apply(register()), ClusterOutcome::Registered { incarnation: Incarnation(1) });
+
     cluster.apply(begin(BACKUP, 1));
     assert_eq!(cluster.apply(complete(0)), ClusterOutcome::Done);
     assert_eq!(cluster.apply(abandon(9)), ClusterOutcome::Unchanged);
@@ -171,6 +177,7 @@ fn restore_step_encoding_is_stable() {
         ("it is given up", abandon(300)),
     ];
     hold_in(3, "restore", &steps);
+
     let outcomes = [
         ("under way", restoring(300)),
         ("refused: something else", refused(ClusterRefusal::Restoring)),
@@ -178,21 +185,27 @@ fn restore_step_encoding_is_stable() {
         ("refused: not empty", refused(ClusterRefusal::NotEmpty)),
         ("refused: another shape", refused(ClusterRefusal::OtherPartitions { present: 6, wanted: 300 })),
     ];
+
     hold_in(3, "restore-outcome", &outcomes);
     for (_, outcome) in outcomes {
         assert_eq!(outcome.format_version(), 3);
     }
+
     for (_, step) in steps {
         assert_eq!(step.format_version(), 3);
     }
+
     let note = ManagedChange::Note { deed: AuditAction::TakeBackup, object: String::new(), detail: String::new() };
     assert_eq!(note.format_version(), 3);
+
     hold_in(3, "backup-note", &[("a backup is taken", note)]);
     let mut cluster = Cluster::new();
     cluster.apply(begin(BACKUP, 1));
     cluster.apply(accounts(0, items()));
+
     let waiting = cluster.state.restore().cloned();
     cluster.apply(complete(1));
+
     let states = [("under way", waiting), ("completed", cluster.state.restore().cloned())];
     hold_in(3, "restore-state", &states);
 }
@@ -202,12 +215,15 @@ fn a_confirmed_backup_survives_a_snapshot_and_leaves_the_cluster_empty() {
     let mut cluster = Cluster::new();
     let note = |deed| ManagedChange::Note { deed, object: String::new(), detail: String::new() };
     assert_eq!(cluster.always(1, note(AuditAction::ConfirmBackup)), refused(ClusterRefusal::OlderMembers));
+
     cluster.state = cluster.state.clone().with_sections(vec![rollcall_cluster::SnapshotSection::Format(8)]);
     cluster.always(2, note(AuditAction::TakeBackup));
     assert_eq!(cluster.state.last_backup_at(), None);
+
     cluster.always(3, note(AuditAction::ConfirmBackup));
     cluster.always(4, note(AuditAction::CompareSecrets));
     assert!(Cluster::new().state.with_sections(cluster.state.sections()).last_backup_at().is_some());
+
     cluster.apply(begin(BACKUP, 1));
     assert!(cluster.state.is_restoring());
 }

@@ -65,11 +65,13 @@ fn founding() -> ClusterBootstrap {
         directory: directory(u8::try_from(id).unwrap()),
         addresses: addresses(id),
     });
+
     let placement = BTreeMap::from([
         (PartitionId(0), vec![NodeId(1), NodeId(2)]),
         (PartitionId(1), vec![NodeId(2), NodeId(3)]),
         (PartitionId(2), vec![NodeId(3), NodeId(1)]),
     ]);
+
     ClusterBootstrap {
         cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
         name: "main".to_owned(),
@@ -133,6 +135,7 @@ fn format_1_change_encoding_is_stable() {
         ClusterChange::Leave { node: NodeId(4) },
         confirm(511, &[1, 300]),
     ];
+
     let roles = [Role::Client, Role::Viewer, Role::Operator, Role::Admin];
     changes.extend(roles.map(|role| ClusterChange::PutUser(user("dev", role))));
     hold_variants("change", changes, |change| match change {
@@ -176,6 +179,7 @@ fn format_1_outcome_encoding_is_stable() {
         ClusterOutcome::Unchanged,
         ClusterOutcome::Refused(ClusterRefusal::NotFormed),
     ];
+
     hold_variants("outcome", outcomes, |outcome| match outcome {
         ClusterOutcome::Formed => "outcome: founded",
         ClusterOutcome::AlreadyFormed { .. } => "outcome: founded before",
@@ -187,6 +191,7 @@ fn format_1_outcome_encoding_is_stable() {
         ClusterOutcome::Refused(_) => "outcome: refused",
         ClusterOutcome::Restoring { .. } => "outcome: of format 2",
     });
+
     let foundings = vec![
         BootstrapError::MemberCount,
         BootstrapError::Empty,
@@ -194,6 +199,7 @@ fn format_1_outcome_encoding_is_stable() {
         BootstrapError::Placement(PartitionId(300)),
         BootstrapError::Access,
     ];
+
     hold_variants("founding-error", foundings, |error| match error {
         BootstrapError::MemberCount => "founding error: number of members",
         BootstrapError::Empty => "founding error: no partitions or replicas",
@@ -201,6 +207,7 @@ fn format_1_outcome_encoding_is_stable() {
         BootstrapError::Placement(_) => "founding error: a placement",
         BootstrapError::Access => "founding error: users or policies",
     });
+
     let refusals = vec![
         ClusterRefusal::NotFormed,
         ClusterRefusal::InvalidFounding(BootstrapError::Access),
@@ -217,6 +224,7 @@ fn format_1_outcome_encoding_is_stable() {
         ClusterRefusal::UnknownPolicy,
         ClusterRefusal::TooMany { limit: 100_000 },
     ];
+
     hold_variants("refusal", refusals, |refusal| match refusal {
         ClusterRefusal::NotFormed => "refusal: no cluster yet",
         ClusterRefusal::InvalidFounding(_) => "refusal: the founding contradicts itself",
@@ -263,6 +271,7 @@ fn format_1_peer_message_encoding_is_stable() {
         cluster_name: "main".to_owned(),
         members: vec![known(1), known(300)],
     };
+
     let hello = |formed| Hello {
         name: name("n1"),
         directory: directory(1),
@@ -275,6 +284,7 @@ fn format_1_peer_message_encoding_is_stable() {
         lease_ms: 4000,
         formed,
     };
+
     hold("hello", &[("the hello of an empty node", hello(None)), ("the hello of a member", hello(Some(formed)))]);
     hold("founding", &[("a founding, as the header of a data directory keeps it", founding())]);
 }
@@ -314,7 +324,9 @@ fn log() -> Vec<(&'static str, ClusterCommand)> {
         ("a third policy", put("gone", RetainCondition::Both)),
         ("which is deleted", ClusterChange::DeletePolicy { name: "gone".to_owned() }),
     ];
+
     let command = |(at, (what, change))| (what, ClusterCommand { at: ClusterTime(at), change });
+
     // The last proposer's clock lies behind: time stands still.
     let times = (1..).map(|n| if n == changes.len() { 0 } else { 1_000_000 + 500 * n as u64 });
     times.zip(changes.clone()).map(command).collect()
@@ -324,6 +336,7 @@ fn log() -> Vec<(&'static str, ClusterCommand)> {
 fn replaying_a_format_1_log_gives_the_format_1_snapshot() {
     let log = log();
     hold("log", &log);
+
     let written: Vec<_> = log.iter().map(|(what, command)| ((*what).to_owned(), encode(command))).collect();
     let mut state = ClusterState::default();
     let mut outcomes = Vec::new();
@@ -333,6 +346,7 @@ fn replaying_a_format_1_log_gives_the_format_1_snapshot() {
         assert_eq!(invariants::check_state(&state), []);
         outcomes.push((*what, outcome));
     }
+
     hold("log-outcomes", &outcomes);
     every_part_holds_something(&state);
     hold("snapshot", &[("the state after the log, from index 10 on", state)]);

@@ -115,21 +115,26 @@ fn audit_note_encoding_is_stable() {
         ("a member is drained", ManagedChange::Drain { node: NodeId(300), drain: true }),
         ("a member serves again", ManagedChange::Drain { node: NodeId(300), drain: false }),
     ];
+
     let managed = |(what, change)| {
         let only_if = Condition::Always;
         (what, ClusterChange::Manage(Box::new(ManagedRequest { by: by("root"), request: 300, only_if, change })))
     };
     hold_in(2, "note", &notes.map(managed));
     hold_in(2, "note-log-level", &[managed(("what a node logs", note(AuditAction::SetLogLevel, "n1", "info")))]);
+
     let actions = [("retry", AuditAction::RetryDeadLetters), ("delete", AuditAction::DeleteDeadLetters)];
     hold_in(7, "note-dead-letters", &actions.map(|(what, action)| managed((what, note(action, "out", "")))));
     hold_in(8, "note-login-refresh", &[managed(("refresh", note(AuditAction::RefreshLogins, "", "")))]);
+
     let actions = [("start", AuditAction::StartRebalance), ("cancel", AuditAction::CancelRebalance)];
     hold_in(8, "note-rebalance", &actions.map(|(what, action)| managed((what, note(action, "", "")))));
+
     let actions =
         [("test", AuditAction::TestConnection), ("skip", AuditAction::SkipRecord), ("resync", AuditAction::ResyncSink)];
     hold_in(8, "note-sinks", &actions.map(|(what, action)| managed((what, note(action, "out", "")))));
     hold_in(8, "note-backup", &[managed(("confirm", note(AuditAction::ConfirmBackup, "07", "")))]);
+
     let section = rollcall_cluster::SnapshotSection::LastBackup(WallTime::from_unix_ms(1_700_000_000_000));
     hold_in(8, "section-last-backup", &[("confirmed", section)]);
     hold_in(8, "note-fleets", &[managed(("retire", note(AuditAction::RetireDevices, "out", "")))]);
@@ -142,18 +147,22 @@ fn format_2_change_encoding_is_stable() {
         assert_eq!(change.format_version(), 2);
         (what, change)
     };
+
     let mut changes: Vec<_> = changes().into_iter().map(managed).collect();
     let states = [
         ("a certificate at its first connect, active", CertificateState::Active),
         ("a certificate at its first connect, waiting", CertificateState::PendingActivation),
     ];
+
     for (what, state) in states {
         let certificate = Box::new(DeviceCertificate { just_in_time: true, client_id: None, ..certificate(state) });
         let change = ClusterChange::RegisterCertificate { id: "c2".to_owned(), certificate };
         assert_eq!(change.format_version(), 2);
         changes.push((what, change));
     }
+
     hold_in(2, "change", &changes);
+
     let refusals = [
         ("the condition does not hold", ClusterRefusal::ConditionFailed),
         ("no such block rule", ClusterRefusal::UnknownBlockRule),
@@ -164,6 +173,7 @@ fn format_2_change_encoding_is_stable() {
         ("the authority is in use", ClusterRefusal::AuthorityInUse),
         ("the certificate is revoked", ClusterRefusal::CertificateRevoked),
     ];
+
     hold_in(2, "refusal", &refusals);
     for (_, refusal) in refusals {
         assert_eq!(ClusterOutcome::Refused(refusal).format_version(), 2);
@@ -175,12 +185,14 @@ fn format_2_change_encoding_is_stable() {
 fn access_state_encoding_is_stable() {
     let mut cluster = Cluster::new();
     assert!(cluster.state.access().is_unused());
+
     let kept = ["a user", "a policy", "a block rule", "a token", "keys for SCRAM", "an authority", "a certificate"];
     cluster.apply(ClusterChange::AddMember {
         name: NodeName("n2".to_owned()),
         directory: crate::notation::directory(2),
         addresses: NodeAddresses::default(),
     });
+
     for node in [1, 2] {
         let register = ClusterChange::RegisterIncarnation {
             node: NodeId(node),
@@ -191,9 +203,11 @@ fn access_state_encoding_is_stable() {
         assert_eq!(cluster.apply(register), ClusterOutcome::Registered { incarnation: Incarnation(1) });
     }
     assert_eq!(cluster.always(900, ManagedChange::Drain { node: NodeId(2), drain: true }), ClusterOutcome::Done);
+
     for (place, (what, _, change)) in changes().into_iter().enumerate() {
         if kept.contains(&what) {
             cluster.at = 100 + place as u64;
+
             let request = 300 + place as u64;
             let only_if = Condition::Always;
             let change = match change {
@@ -205,6 +219,7 @@ fn access_state_encoding_is_stable() {
             assert_eq!(cluster.apply(ClusterChange::Manage(Box::new(managed))), ClusterOutcome::Done, "{what}");
         }
     }
+
     let access = cluster.state.access().clone();
     assert_eq!((access.block_rules().len(), access.tokens().len(), access.audit().len()), (1, 1, 8));
     assert_eq!(access.scram_keys("dev"), Some(&keys()));
@@ -223,6 +238,7 @@ fn tags_are_the_same_in_every_version() {
         ("an authority", authority().tag()),
         ("a certificate", certificate(CertificateState::Inactive).tag()),
     ];
+
     hold_in(2, "tags", &tags);
     let other = Policy { client_id: Some(String::new()), ..policy() };
     assert_ne!(other.tag(), policy().tag());

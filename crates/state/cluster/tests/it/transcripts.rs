@@ -30,9 +30,11 @@ fn founding(words: &[&str]) -> ClusterBootstrap {
         lease_ms: 5_000,
         formed: None,
     };
+
     let mut hellos: Vec<Hello> = nodes.map(hello).collect();
     let count = u16::try_from(hellos.len()).unwrap();
     hellos.iter_mut().for_each(|hello| hello.expect_nodes = count);
+
     let answers: Vec<SeedResponse> =
         hellos.iter().map(|h| SeedResponse { seed: h.name.0.clone(), hello: Some(h.clone()) }).collect();
     let BootstrapDecision::Bootstrap(plan) = formation::decide(&hellos[0], &answers) else { panic!("no plan") };
@@ -161,6 +163,7 @@ fn shown(state: &ClusterState, what: &str) -> String {
         }
         _ => panic!("nothing to show of {what}"),
     }
+
     if text.is_empty() { "none".to_owned() } else { text }
 }
 
@@ -172,12 +175,15 @@ fn run(file: &str) {
         if words[0] == "show" {
             return shown(&state, words[1]);
         }
+
         index += 1;
+
         let before = state.clone();
         let command = ClusterCommand { at: ClusterTime(index * 1_000), change: change(words[0], &words[1..]) };
         let outcome = state.apply(LogIndex(index), command);
         assert_eq!(invariants::check_state(&state), [], "after {line}");
         assert_eq!(invariants::check_transition(&before, &state), [], "after {line}");
+
         if matches!(outcome, ClusterOutcome::Refused(_) | ClusterOutcome::Unchanged) {
             let mut unmoved = before;
             unmoved.apply(
@@ -186,6 +192,7 @@ fn run(file: &str) {
             );
             assert_eq!(unmoved, state, "a refusal changes nothing: {line}");
         }
+
         told(&outcome)
     });
 }

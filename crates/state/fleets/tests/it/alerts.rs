@@ -13,11 +13,13 @@ fn an_outage_raises_nothing_for_devices_that_return_within_the_grace_period() {
         world.flap("dead");
         world.flap("returns");
         world.pause(86_400);
+
         // Other entries may precede the one that logs the outage.
         world.register("returns", Some("x"));
         world.define(|_| {});
         world.apply(FleetCommand::Resume);
         assert_eq!(world.after(grace_s - 1), "");
+
         world.connect("returns");
         assert_eq!(world.after(1), "dead raised");
     }
@@ -28,10 +30,12 @@ fn rejected_logins_extend_only_a_grace_period_and_to_at_most_an_hour() {
     let mut world = World::with_rule(OFFLINE);
     world.flap("a");
     world.apply(FleetCommand::Resume);
+
     for round in 1..=72 {
         world.apply(FleetCommand::ExtendGrace);
         assert_eq!(world.after(50), if round == 72 { "a raised" } else { "" });
     }
+
     world.flap("b");
     world.apply(FleetCommand::Resume);
     world.pause(60);
@@ -59,6 +63,7 @@ fn frequent_outages_postpone_an_alert_by_minutes_and_a_continuous_one_until_its_
         let mut world = World::with_rule(AlertCondition::Offline { for_s });
         world.flap("a");
         world.pause(3600);
+
         let raised = (0..100).map(|round| round * gap_s).find(|_| {
             world.apply(FleetCommand::Resume);
             world.after(gap_s) == "a raised"
@@ -73,11 +78,13 @@ fn the_commands_of_a_paused_leader_change_nothing() {
     let mut world = World::with_rule(OFFLINE);
     world.flap("a");
     world.pause(60);
+
     let stale = [world.next_command().unwrap(), FleetCommand::Define(world.definitions.clone())];
     world.connect("a");
     world.flap("b");
     world.define(|it| it.fleets.push(fleet("g", &["a"])));
     world.pause(60);
+
     let before = world.state.clone();
     for command in stale {
         world.apply(command);
@@ -90,8 +97,10 @@ fn a_connect_in_the_millisecond_of_the_deadline_does_not_disable_later_alerts() 
     let mut world = World::with_rule(OFFLINE);
     world.flap("a");
     assert_eq!(world.after(60), "a raised");
+
     world.flap("a");
     assert_eq!(world.after(59), "a resolved");
+
     world.pause(1);
     world.flap("a");
     assert_eq!([world.after(0), world.after(60)], ["", "a raised"]);
@@ -104,13 +113,17 @@ fn new_and_edited_rules_apply_to_devices_that_are_already_offline() {
     world.pause(100);
     world.define(|it| (it.fleets, it.rules) = (vec![fleet("f", &["*"])], vec![rule("f", OFFLINE)]));
     assert_eq!(world.after(0), "a raised");
+
     world.define(|it| it.fleets[0] = fleet("f", &["a*"]));
     assert_eq!(world.after(0), "");
+
     world.define(|it| it.rules[0].condition = AlertCondition::Offline { for_s: 200 });
     assert_eq!([world.after(99), world.after(1)], ["a rule_changed", "a raised"]);
+
     world.define(|it| it.fleets[0] = fleet("f", &["b"]));
     world.define(|it| it.fleets[0] = fleet("f", &["?"]));
     assert_eq!(world.after(0), "a left_fleet, a raised");
+
     world.define(|it| it.fleets.clear());
     assert_eq!(world.after(0), "a rule_deleted");
     assert!(world.state.keeps(&id("a"), "user", None), "the deletion can still be undone");
@@ -123,12 +136,14 @@ fn many_timers_fire_in_bounded_steps_and_then_nothing_is_due() {
     let mut world = World::with_rule(OFFLINE);
     (0..=DEVICES_PER_STEP).for_each(|number| world.flap(&format!("d{number}")));
     assert_eq!(world.next_command(), None);
+
     world.pause(60);
     for raised in [DEVICES_PER_STEP, DEVICES_PER_STEP + 1] {
         assert!(world.state.has_backlog(world.clients.now));
         world.apply(world.next_command().unwrap());
         assert_eq!(world.changes.len(), raised);
     }
+
     world.pause(1_000_000);
     assert_eq!(world.next_command(), None);
 }
@@ -160,17 +175,21 @@ fn disconnects_that_the_cluster_causes_are_no_flapping() {
         world.connect("a");
         world.disconnect("a", reason);
     }
+
     // A claim is granted after its CONNECT has timed out.
     world.connect("a");
     world.release("a", ConnectionLost);
+
     // Node 1 dies and node 2 is drained. Each time, the device reconnects before its claim ends.
     world.connect_as("a", "user", 1);
     world.connect_as("a", "user", 2);
     world.clients.fenced.push(owner(1));
+
     let drained = world.close_report("a", true);
     world.connect_as("a", "user", 3);
     world.apply(FleetCommand::Report(drained));
     assert_eq!(world.after(1), "");
+
     let taken_over = world.close_report("a", false);
     world.connect_as("a", "user", 4);
     world.apply(FleetCommand::Report(taken_over));
@@ -183,6 +202,7 @@ fn connections_that_timed_out_during_an_outage_are_no_flapping() {
     world.flap("a");
     world.flap("a");
     world.apply(FleetCommand::Resume);
+
     for expected in ["", "", "a raised"] {
         world.flap("a");
         assert_eq!(world.after(5), expected);
@@ -195,14 +215,17 @@ fn a_group_is_one_alert_however_many_devices_fail() {
     world.define(|it| it.rules[0].group = true);
     world.flap("a");
     world.flap("b");
+
     let since = world.clients.now;
     world.pause(60);
     world.lead();
     assert_eq!(world.changes[0].alert.since_ms, since.0);
     assert_eq!(world.after(0), "fleet raised");
     assert_eq!(world.state.of_client(&id("a"), &world.clients).alerts.len(), 1);
+
     world.connect("a");
     assert_eq!(world.after(1), "");
+
     world.connect("b");
     assert_eq!(world.after(1), "fleet resolved");
 }
@@ -211,10 +234,12 @@ fn a_group_is_one_alert_however_many_devices_fail() {
 fn the_clear_of_a_group_counts_the_devices_that_failed_after_the_raise() {
     let mut world = World::with_rule(OFFLINE);
     world.define(|it| it.rules[0].group = true);
+
     for (client, events) in [("a", "fleet raised"), ("b", "")] {
         world.flap(client);
         assert_eq!(world.after(60), events);
     }
+
     for client in ["a", "b"] {
         world.connect(client);
         world.pause(1);
@@ -228,11 +253,13 @@ fn a_mute_defers_raises_and_never_swallows_a_clear() {
     let mut world = World::with_rule(OFFLINE);
     world.flap("before");
     assert_eq!(world.after(60), "before raised");
+
     let until_ms = Some(world.clients.now.0 + 100_000);
     world.define(|it| it.mutes.push(Mute { fleet: "f".to_owned(), until_ms, ..Mute::default() }));
     world.flap("during");
     world.flap("remains");
     assert_eq!(world.after(60), "");
+
     world.connect("before");
     world.connect("during");
     assert_eq!([world.after(39), world.after(1)], ["before resolved", "remains raised"]);
@@ -245,11 +272,14 @@ fn the_online_share_waits_for_its_duration_and_for_the_grace_period() {
     world.connect("a");
     world.flap("b");
     assert_eq!([world.after(1), world.after(100)], ["", ""], "exactly half");
+
     world.flap("c");
     assert_eq!([world.after(1), world.after(59)], ["", ""]);
+
     world.apply(FleetCommand::ResumeShares);
     assert_eq!([world.after(59), world.after(1)], ["", "fleet raised"]);
     assert_eq!(world.state.evaluation(&world.state.summaries(None), world.clients.now), None);
+
     world.connect("c");
     assert_eq!(world.after(1), "fleet resolved");
 }
@@ -258,10 +288,12 @@ fn the_online_share_waits_for_its_duration_and_for_the_grace_period() {
 fn outdated_counts_cannot_clear_a_fleet_alert() {
     let mut world = World::with_rule(AlertCondition::OnlineShare { below_basis_points: 5000, for_s: 1 });
     world.connect("a");
+
     let healthy = world.state.summaries(None);
     let read_at = world.clients.now;
     world.disconnect("a", ConnectionLost);
     assert_eq!([world.after(1), world.after(1)], ["", "fleet raised"]);
+
     world.apply(world.state.evaluation(&healthy, read_at).unwrap());
     world.define(|it| it.rules.clear());
     assert_eq!(world.after(1), "fleet rule_deleted");

@@ -87,6 +87,7 @@ impl Oracle {
     fn step(&mut self, world: &mut World, random: &mut Random) {
         let client = random.pick(&CLIENTS);
         let name = random.pick(&FLEETS);
+
         let is_online = world.clients.connections.get(client).is_some_and(|it| it.ended.is_none());
         let now = world.clients.now.0;
         let exists = world.definitions.fleet(name).is_some();
@@ -99,6 +100,7 @@ impl Oracle {
                     1 => new.selector.properties = site("x"),
                     _ => {}
                 }
+
                 world.definitions.fleets.retain(|fleet| fleet.name != name);
                 world.define(|it| it.fleets.push(new));
             }
@@ -110,6 +112,7 @@ impl Oracle {
                 let flapping =
                     AlertCondition::Flapping { count: 2 + random.below(2), window_s: 30 + random.below(200) };
                 let offline = AlertCondition::Offline { for_s: 1 + random.below(10) };
+
                 // Fleets share a device's disconnects, which would make one fleet's alerts depend on another's rules.
                 let new = rule(name, if name == "f" { random.pick(&[flapping, offline]) } else { offline });
                 if !world.definitions.rules.contains(&new) {
@@ -154,6 +157,7 @@ impl Oracle {
                 world.connect_as(client, random.pick(&["alice", "bob"]), 1);
             }
         }
+
         let clients = &world.clients;
         self.retired.retain(|it| clients.connections.contains_key(*it) || clients.identities.contains_key(*it));
     }
@@ -177,6 +181,7 @@ impl Oracle {
                 }
             }
         }
+
         self.open = expected.keys().cloned().collect();
         self.announced.retain(|key| expected.contains_key(key));
         expected
@@ -184,11 +189,13 @@ impl Oracle {
 
     fn check(&mut self, world: &mut World, at: &str) {
         world.lead();
+
         let expected = self.expected_alerts(world);
         let query = AlertQuery { limit: 100, ..AlertQuery::default() };
         let page = Lookahead::default().read_page(&query, &*world).unwrap();
         let listed: BTreeMap<Key, bool> = page.into_items().iter().map(|alert| (key(alert), alert.muted)).collect();
         assert_eq!(listed, expected, "{at}");
+
         for change in world.changes.drain(..) {
             let alert = &change.alert;
             if change.cleared.is_some() {
@@ -198,12 +205,14 @@ impl Oracle {
             }
         }
         assert!(self.received.keys().eq(&self.announced), "{at}");
+
         for (name, summary) in world.state.summaries(None).fleets {
             let mut counts = [0_u64; 3];
             for client in CLIENTS.into_iter().filter(|client| self.is_member(world, &name, client)) {
                 counts[world.clients.connections.get(client).map_or(2, |it| usize::from(it.ended.is_some()))] += 1;
             }
             assert_eq!(world.counts(&name), Some(counts), "{at}");
+
             for (rule, summary) in summary.rules {
                 let muted: Vec<u64> = expected.iter().filter(|it| it.0.0 == rule).map(|it| u64::from(*it.1)).collect();
                 let alerts = summary.device_alerts;
@@ -227,6 +236,7 @@ fn counts_lists_and_events_agree_with_a_naive_oracle() {
             world.pause(u64::from(1 + random.below(3)));
             oracle.check(&mut world, &at);
         }
+
         raised += oracle.ids.len();
     }
     assert!(raised > 400, "only {raised} alerts");

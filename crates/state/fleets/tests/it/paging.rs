@@ -29,6 +29,7 @@ fn offline_fleet() -> (World, Vec<String>) {
         world.flap(id);
         world.pause(1);
     }
+
     world.after(60);
     (world, ids)
 }
@@ -48,10 +49,13 @@ fn traverse<Q: ListQuery>(world: &World, query: impl Fn(Option<Cursor>) -> Q) ->
         let mut page = Page::<Q::Item>::new(None, 1);
         page.merge(lookahead.read_page(&query(after), &source).unwrap());
         assert_eq!(page.total(), DEVICES as u64);
+
         after = page.next_cursor();
         items.extend(page.into_items());
+
         // A page of two takes four reads, and a scan takes seven.
         assert!(source.reads.get() < 4 * DEVICES + 120, "too many scans");
+
         if after.is_none() {
             return items;
         }
@@ -67,6 +71,7 @@ fn a_whole_list_takes_a_few_scans_in_any_order() {
     let alerts = traverse(&world, |after| AlertQuery { after, limit: 2, ..AlertQuery::default() });
     assert_eq!(alerts.iter().map(|alert| alert.client_id().unwrap().to_string()).collect::<Vec<_>>(), ids);
     assert_eq!(devices(DeviceOrder::Oldest), ids);
+
     ids.sort();
     assert_eq!(devices(DeviceOrder::ClientId), ids);
 }
@@ -75,15 +80,18 @@ fn a_whole_list_takes_a_few_scans_in_any_order() {
 fn a_page_omits_devices_that_no_longer_match_and_a_repeated_page_shows_new_ones() {
     let (mut world, mut ids) = offline_fleet();
     ids.sort();
+
     let mut lookahead = Lookahead::default();
     let mut read = |world: &World, after: Option<Cursor>| {
         let page = lookahead.read_page(&offline(DeviceOrder::ClientId, after), world).unwrap();
         (page.next_cursor(), page.into_items()[0].client_id.to_string())
     };
+
     let (second, _) = read(&world, None);
     let (third, _) = read(&world, second);
     ids[..2000].iter().for_each(|id| world.connect(id));
     assert_eq!(read(&world, third.clone()).1, ids[2000]);
+
     world.flap(&ids[9]);
     assert_eq!(read(&world, third).1, ids[9]);
 }

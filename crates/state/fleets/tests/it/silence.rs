@@ -40,13 +40,16 @@ fn a_silent_device_stays_online_and_stale_reports_are_ignored() {
     send(world, quiet.clone());
     assert_eq!([world.after(59), world.after(1)], ["", "a raised"]);
     assert_eq!(world.counts("f"), Some([1, 0, 0]));
+
     publish(world, Activity::Publishing);
     send(world, quiet);
     assert_eq!(world.after(100), "a resolved");
+
     let of_old_connection = world.report("a", Activity::Quiet);
     world.connect("a");
     send(world, of_old_connection);
     assert_eq!(world.after(100), "");
+
     world.definitions.revision += 1;
     assert_eq!(report_quiet(world), FleetOutcome::NotReady);
 }
@@ -79,10 +82,12 @@ fn an_absence_pauses_the_silence_in_either_order_of_the_reports() {
     for order in [[0_usize, 1], [1, 0]] {
         let world = &mut connected();
         world.pause(40);
+
         let closed = world.close_report("a", true);
         world.release("a", ServerShutdown);
         world.pause(86_400);
         world.connect_as("a", "user", 2);
+
         let reports = [closed, world.report("a", Activity::Quiet)];
         for index in order {
             send(world, reports[index].clone());
@@ -95,11 +100,13 @@ fn an_absence_pauses_the_silence_in_either_order_of_the_reports() {
 fn a_late_report_does_not_revive_a_silence_that_a_publish_has_ended() {
     let world = &mut connected();
     world.pause(50);
+
     let late = world.close_report("a", false);
     world.connect_as("a", "user", 2);
     publish(world, Activity::Publishing);
     send(world, late);
     world.disconnect("a", NodeLost);
+
     world.connect("a");
     report_quiet(world);
     assert_eq!([world.after(59), world.after(1)], ["", "a raised"]);
@@ -120,15 +127,18 @@ fn an_http_publish_postpones_and_clears_the_alert() {
 fn only_the_silence_of_a_non_member_is_logged_in_case_its_identity_changes() {
     let world = &mut connected();
     world.define(|it| it.fleets[0].selector.properties = site("x"));
+
     let is_logged = |world: &mut World, activity: fn(Epoch) -> Activity| {
         let mut batch = world.report("a", activity);
         world.state.retain_relevant(&mut batch, &world.clients);
         !batch.reports.is_empty()
     };
     assert!(!is_logged(world, Activity::Publishing) && is_logged(world, Activity::Quiet));
+
     report_quiet(world);
     assert!(is_logged(world, Activity::Publishing));
     assert_eq!(world.after(60), "");
+
     world.register("a", Some("x"));
     assert_eq!(world.after(0), "a raised");
 }

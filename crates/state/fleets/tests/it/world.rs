@@ -114,6 +114,7 @@ impl World {
 
     pub(crate) fn connect_as(&mut self, client: &str, user: &'static str, node: u64) {
         self.last_epoch += 1;
+
         let client_id = id(client);
         let since = self.clients.now;
         let new = Connection { user, epoch: Epoch(self.last_epoch), owner: owner(node), since, ended: None };
@@ -159,6 +160,7 @@ impl World {
         let activity = activity(epoch);
         let reports = vec![ActivityReport { client_id, since_ms: since.0, has_published: false, activity }];
         self.last_batch += 1;
+
         let number = self.last_batch;
         let revision = self.definitions.revision;
         ActivityBatch { owner, number, revision, sent_at_ms: self.clients.now.0, reports }
@@ -180,6 +182,7 @@ impl World {
             self.apply(command.clone());
             self.apply(command);
         }
+
         if let Some(command) = self.state.evaluation(&self.state.summaries(None), self.clients.now) {
             self.apply(command.clone());
             self.apply(command);

@@ -46,6 +46,7 @@ fn an_update_keeps_what_it_omits_and_only_disabling_or_deleting_disconnects() {
     ] {
         assert_eq!(apply(state, "car", change, u64::MAX), expected);
     }
+
     let stored = state.get(&id("car")).unwrap();
     assert_eq!((stored.primary_key.reveal().unwrap()[0], stored.secondary_key.reveal().unwrap()[0]), (1, 3));
     assert_eq!((stored.properties.len(), stored.created_at_ms), (1, 7));
@@ -60,6 +61,7 @@ fn a_full_partition_rejects_growth_but_still_disables_and_restores() {
     assert_eq!(apply(state, "a", put(update(1)), 100).0, Outcome::Created);
     assert_eq!(apply(state, "b", put(update(1)), 100).0, Outcome::Full);
     assert_eq!(apply(state, "a", put(IdentityUpdate { enabled: Some(false), ..update(1) }), 1).0, Outcome::Updated);
+
     let mut restored = IdentityState::default();
     for _ in 0..2 {
         restored.apply(9, IdentityCommand { bytes_max: 1, changes: state.clone().into_restored().collect() });
@@ -73,11 +75,13 @@ fn pages_follow_the_order_of_the_client_ids() {
     for client in ["b2", "a", "b", "c", "b1"] {
         apply(state, client, put(update(1)), u64::MAX);
     }
+
     let page = |prefix: &str, after: &str, skip, limit| {
         let page = state.page(&IdentityPageQuery { prefix: prefix.into(), after: after.into(), skip, limit });
         assert_eq!(page.total, 5);
         (page.identities.iter().map(|(client, _)| client.as_str()).collect::<Vec<_>>().join(" "), page.has_more)
     };
+
     assert_eq!(page("", "", 0, 2), ("a b".into(), true));
     assert_eq!(page("b", "", 0, 3), ("b b1 b2".into(), false));
     assert_eq!(page("b", "b", 0, 9), ("b1 b2".into(), false));
@@ -89,10 +93,12 @@ fn pages_follow_the_order_of_the_client_ids() {
 fn keys_and_properties_have_limits() {
     assert_eq!(DeviceKey::new(&[0; 15]), Err(InvalidIdentity::KeyLength { bytes: 15 }));
     assert_eq!(format!("{:?}", DeviceKey::new(&[0; 128]).unwrap()), "DeviceKey(…)");
+
     let check = |name: &str, value: &str, count| validate_properties(&vec![(name.into(), value.into()); count]);
     assert_eq!(check("région", "", 10), Ok(()));
     assert_eq!(check("a", "", 11), Err(InvalidIdentity::TooManyProperties));
     assert_eq!(check("", "v", 1), Err(InvalidIdentity::PropertyLength));
+
     for text in ["\0id", "a\n", "\u{ffff}"] {
         assert_eq!(check(text, "v", 1), Err(InvalidIdentity::PropertyCharacter));
     }
@@ -127,8 +133,10 @@ fn a_retry_has_the_same_outcomes_however_much_of_the_first_attempt_was_applied()
         for name in ["changed", "same"] {
             apply(state, name, put(with_properties("a", "same")), u64::MAX);
         }
+
         let previewed = state.preview(changes.to_vec());
         state.apply(7, IdentityCommand { bytes_max: u64::MAX, changes: changes[..applied].to_vec() });
+
         let retry = state.apply(8, IdentityCommand { bytes_max: u64::MAX, changes: changes.to_vec() }).outcomes;
         let outcomes =
             Vec::from_iter(retry.into_iter().zip(previewed).map(|(retry, before)| retry.after_retry(before)));

@@ -23,6 +23,7 @@ impl Budget<'_> {
             && inbox.usage().1 <= used / 2
             && self.has_default_limits(inbox)
             && !inbox.subscriptions.iter().any(|one| self.is_backend_subscription(inbox, one));
+
         if is_abandoned { self.stored.limits.group_bytes / 5 * 2 } else { pool }
     }
 

@@ -50,6 +50,7 @@ impl Budget<'_> {
             let (messages, bytes) = inbox.usage();
             [Fill { used: messages, limit: limits.messages.into() }, Fill { used: bytes, limit: limits.bytes }]
         };
+
         let describe = |inbox: &Inbox| {
             let [messages, bytes] = fills(inbox);
             let is_connected = inbox.connection.is_some();
@@ -57,11 +58,13 @@ impl Budget<'_> {
             let username = inbox.login.username().to_owned();
             QueueFill { client_id, username, is_connected, messages, bytes }
         };
+
         let inboxes = self.stored.inboxes.all().filter_map(|slot| self.stored.inboxes.get(slot));
         let mut queues: Vec<_> = inboxes.filter(|inbox| inbox.usage().0 > 0).collect();
         let largest = queues.iter().copied().max_by_key(|inbox| inbox.usage().1).map(describe);
         queues.retain(|inbox| fills(inbox).into_iter().any(Fill::is_over_half));
         queues.sort_by_cached_key(|inbox| Reverse(inbox.usage().1));
+
         FillReport {
             filling_count: queues.len(),
             filling: queues.into_iter().take(max).map(describe).collect(),

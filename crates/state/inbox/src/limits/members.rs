@@ -70,8 +70,10 @@ impl Budget<'_> {
                     members.range(next..).chain(members.range(..next)).find(takes)
                 }
             };
+
             chosen.map(|(slot, options)| (*slot, options.clone()))
         };
+
         let members = self.filters.members(filter)?;
         let any = |takes: &dyn Fn(&Inbox) -> bool| {
             among(&members.connected, takes).or_else(|| among(&members.offline, takes))
@@ -95,6 +97,7 @@ impl Budget<'_> {
             Some(_) => (UNREPORTED_MAX, limits.bytes),
             None => (0, limits.bytes.min(self.share_of_reserve(inbox).max(bytes.saturating_add(self.free_in_pool())))),
         };
+
         Capacity {
             messages: (u64::from(limits.messages) + unreported).saturating_sub(messages),
             bytes: bytes_max.saturating_sub(bytes),
@@ -106,6 +109,7 @@ impl Budget<'_> {
         if inbox.connection.is_none() {
             return Capacity::default();
         }
+
         let (messages, bytes) = inbox.usage();
         let share = self.share_of_reserve(inbox).max(bytes.saturating_add(self.free_in_pool()));
         let bytes_max = self.limits_of(inbox).bytes.min(share) / 2;

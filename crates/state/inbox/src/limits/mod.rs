@@ -96,8 +96,10 @@ impl Budget<'_> {
                     found = Some(inbox.client_id.clone());
                 }
             });
+
             found
         };
+
         audience.clients.iter().find(is_slow_client).cloned().or_else(|| audience.topics.iter().find_map(of_topic))
     }
 
@@ -116,17 +118,21 @@ impl Budget<'_> {
                 };
                 congested.extend((pressure > 0).then(|| (inbox.client_id.clone(), pressure)));
             };
+
             if let Some(inbox) = target.as_ref().and_then(|id| self.inbox_of(id)) {
                 visit(inbox, Allowance::Normal);
             }
+
             self.filters.shared.for_each_match(topic, |filter, ()| {
                 let unserved = self.filters.members(filter).filter(|members| members.connected.is_empty());
                 let slots = unserved.into_iter().flat_map(|members| members.offline.keys());
                 slots.filter_map(|slot| self.stored.inboxes.get(*slot)).for_each(|one| visit(one, Allowance::Normal));
             });
+
             self.for_each_subscriber(topic, visit);
             CongestedTopic::of(topic, congested)
         };
+
         query.topics.iter().filter_map(check).collect()
     }
 
@@ -136,6 +142,7 @@ impl Budget<'_> {
             let is_congested = self.pressure_unless_stalled(inbox, allowance, now, audience.stalled_after_ms) > 0;
             ClientBacklog { messages, bytes, client_id: inbox.client_id.clone(), is_congested }
         };
+
         let listed = audience.clients.iter().filter_map(|id| self.inbox_of(id));
         let mut backlogs: Vec<_> = listed.map(|inbox| backlog_of(inbox, Allowance::Normal)).collect();
         for topic in &audience.topics {
@@ -146,6 +153,7 @@ impl Budget<'_> {
                 }
             });
         }
+
         ClientBacklog::shortest(backlogs)
     }
 
@@ -157,6 +165,7 @@ impl Budget<'_> {
                 on_inbox(inbox, self.allowance(inbox, topic, recipients));
             }
         };
+
         self.filters.plain.for_each_match(topic, &mut visit);
         self.filters.conditional.table.for_each_match(topic, |slot, (options, _)| visit(slot, options));
         self.filters.shared.for_each_match(topic, |filter, ()| {
@@ -241,6 +250,7 @@ impl Budget<'_> {
             false if allowance == Allowance::Normal && self.is_far_from_full(inbox, &delivery) => FillLevel::Low,
             false => FillLevel::High,
         };
+
         let fill_of = |inbox: &Inbox| fill_under(inbox, Allowance::Normal);
         let fullest = |topic: &str, passed: &[ConditionId]| {
             let mut fullest = FillLevel::Low;
@@ -251,6 +261,7 @@ impl Budget<'_> {
             });
             fullest
         };
+
         match &query.target {
             FillTarget::Client(client_id) => self.inbox_of(client_id).map_or(FillLevel::Low, fill_of),
             FillTarget::Topic(topic) => fullest(topic, &[]),
@@ -271,6 +282,7 @@ impl Budget<'_> {
         let limits = self.limits_under(inbox, allowance);
         let (messages, bytes) = inbox.usage();
         let cost = u64::from(delivery.bytes) + DELIVERY_BYTES;
+
         // A connected client may exceed its share of the group's byte limit by one message, so that a client that keeps
         // up can also receive large messages.
         let (unreported, ahead) = if inbox.connection.is_some() { (UNREPORTED_MAX, 0) } else { (0, cost) };

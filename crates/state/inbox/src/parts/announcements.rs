@@ -33,9 +33,11 @@ impl Announcements {
             self.patterns.remove(filter);
             return;
         }
+
         if IdPattern::from_route_key(filter).is_some() {
             self.patterns.insert(filter.into());
         }
+
         self.unconfirmed.insert(xxh3_64(filter.as_bytes()), index);
         if self.unconfirmed.len() > UNCONFIRMED_ROUTES_MAX {
             self.unconfirmed.clear();
@@ -71,8 +73,10 @@ mod tests {
         for index in 1..=last {
             announcements.record(&Route { filter: index.to_string(), count: 1, offline: false }, LogIndex(index));
         }
+
         announcements.confirm(LogIndex(5));
         assert_eq!(announcements.required_index("6"), LogIndex(last));
+
         announcements.confirm(LogIndex(last));
         assert_eq!((announcements.required_index("6"), announcements.has_unconfirmed()), (LogIndex(0), false));
     }

@@ -31,9 +31,11 @@ impl Bits {
         let word = self.len / 64;
         let offset = (self.len % 64) as u32;
         self.len += count as usize;
+
         if self.len > self.words.len() * 64 {
             self.grow();
         }
+
         self.words[word] |= bits << offset;
         if offset + count > 64 {
             self.words[word + 1] = bits >> (64 - offset);
@@ -130,6 +132,7 @@ mod tests {
             let mut bits = Bits::default();
             let mut width = Width::default();
             numbers.iter().for_each(|number| bits.push_number(&mut width, *number));
+
             let mut reader = bits.reader(0);
             let mut width = Width::default();
             for number in numbers {

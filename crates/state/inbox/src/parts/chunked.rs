@@ -39,14 +39,17 @@ impl Chunk {
             self.first_number = delivery.number;
             self.summary = Some(Summary::default());
         }
+
         self.last_number = delivery.number;
         self.messages.push(delivery);
+
         let Some(Summary { earliest_expiring, shared }) = &mut self.summary else { return };
         if delivery.expires_at.is_some()
             && earliest_expiring.as_ref().is_none_or(|earliest| delivery.expires_at < earliest.expires_at)
         {
             *earliest_expiring = Some(delivery.clone());
         }
+
         if delivery.shared().is_some() {
             match shared.iter_mut().find(|(first, _)| first.shared() == delivery.shared()) {
                 Some((_, count)) => *count += 1,
@@ -143,8 +146,10 @@ impl ChunkedQueue {
                     if is_selected && has_capacity { taken.push(one) } else { chunk.push(&one) }
                 }
             }
+
             chunk.messages.len() > 0
         });
+
         self.len -= taken.len();
         taken
     }
@@ -169,6 +174,7 @@ mod tests {
         let jobs = Arc::from("jobs");
         let examined = Cell::new(0);
         (0..100_000).for_each(|number| queue.push(delivery(number, number + 1, Some(&jobs))));
+
         let counting = |result| {
             examined.set(examined.get() + 1);
             result
@@ -194,10 +200,12 @@ mod tests {
                     list.push(new.clone());
                     queue.push(new);
                 }
+
                 let selects = |one: &Delivery| match action {
                     0 => one.shared().is_some(),
                     _ => one.expires_at.is_some_and(|at| at.get() <= time),
                 };
+
                 let is_free = |one: &Delivery| !one.is_pinned(sent);
                 if action < 2 {
                     let expected: Vec<_> =
@@ -206,9 +214,11 @@ mod tests {
                 } else if action == 2 {
                     prop_assert_eq!(queue.remove_oldest(sent), list.iter().position(is_free).map(|at| list.remove(at)));
                 }
+
                 prop_assert_eq!([queue.len(), queue.bytes()], [list.len() as u64; 2]);
                 prop_assert!(queue.iter_from(number).eq(list.iter().filter(|one| one.number >= number).cloned()));
                 prop_assert_eq!(queue.count_shared(&jobs), list.iter().filter(|one| one.shared().is_some()).count());
+
                 let summary = |all: Vec<Delivery>| {
                     (all.iter().filter_map(|one| one.expires_at).min(), all.iter().any(|one| one.shared().is_some()))
                 };

@@ -94,6 +94,7 @@ impl DenseQueue {
             let head = Head { position: bits.position(), predictor, label_numbers, expiries };
             **self.extras.get_or_insert_default().head.get_or_insert_default() = head;
         }
+
         Some(first)
     }
 
@@ -109,20 +110,25 @@ impl DenseQueue {
             bits.push_number(&mut predictor.ordinal_width, FLAGS_FOLLOW);
             bits.push(FLAG_BITS, flags.into());
         }
+
         bits.push_number(&mut predictor.ordinal_width, u64::from(delivery.ordinal) + 1);
         if flags & SKIPS != 0 {
             bits.push_number(&mut Width::default(), delivery.number.wrapping_sub(predictor.next_number));
         }
+
         let index = predictor.next_index();
         bits.push_delta(&mut predictor.index_width, index, delivery.index.0);
         bits.push_delta(&mut predictor.bytes_width, predictor.bytes.into(), delivery.bytes.into());
+
         if let Some(at) = delivery.expires_at {
             extras.get_or_insert_default().expiries.push(bits, at.get());
         }
+
         if let Some(labels) = &delivery.labels {
             let extras = extras.get_or_insert_default();
             extras.label_numbers.push(bits, extras.labels.number_of(labels));
         }
+
         predictor.update(delivery, flags);
     }
 
@@ -160,10 +166,12 @@ impl Iterator for Iter<'_> {
         if predictor.count == dense.predictor.count {
             return None;
         }
+
         let (flags, ordinal) = match bits.read_number(&mut predictor.ordinal_width) {
             FLAGS_FOLLOW => (bits.read_bits(FLAG_BITS) as u8, bits.read_number(&mut predictor.ordinal_width)),
             ordinal => (predictor.flags, ordinal),
         };
+
         let has = |flag| flags & flag != 0;
         let skipped = if has(SKIPS) { bits.read_number(&mut Width::default()) } else { 0 };
         let index = predictor.next_index();
@@ -177,6 +185,7 @@ impl Iterator for Iter<'_> {
             exactly_once: has(EXACTLY_ONCE),
             retain: has(RETAIN),
         };
+
         predictor.update(&delivery, flags);
         Some(delivery)
     }
@@ -200,6 +209,7 @@ impl Predictor {
         if self.count > 0 {
             self.index_step = u32::try_from(delivery.index.0.wrapping_sub(self.index)).unwrap_or(0);
         }
+
         self.count = self.count.saturating_add(1);
         self.next_number = delivery.number.wrapping_add(1);
         self.flags = flags;
@@ -236,9 +246,11 @@ mod tests {
             for (delivery, removes) in steps {
                 dense.push(&delivery);
                 plain.push_back(delivery);
+
                 if removes {
                     prop_assert_eq!(dense.pop_front(), plain.pop_front());
                 }
+
                 prop_assert_eq!(dense.len(), plain.len());
                 prop_assert!(dense.iter().eq(plain.iter().cloned()));
             }

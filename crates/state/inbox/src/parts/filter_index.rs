@@ -88,12 +88,16 @@ impl FilterIndex {
         let new = new.filter(|new| !self.count_if_suspended(*new, 1));
         let Some((either, _)) = new.or(old) else { return };
         let mut key = either.key();
+
         if either.condition().is_some() {
             self.intern(&mut key);
         }
+
         let filter = &key;
+
         // New routes come first, so that a node that has applied only a part of the changes still has a route.
         self.changes.extend(new.and_then(|(new, _)| self.conditional.add_route(new)));
+
         let shared = split_shared(filter).map(|(_, topics)| topics);
         let users = self.subscribers.get_or_insert_with(filter, || {
             if let Some(topics) = shared {
@@ -102,24 +106,29 @@ impl FilterIndex {
             let members = || Box::new(Members { condition: either.condition().map(Box::from), ..Members::default() });
             Subscribers { members: shared.map(|_| members()), ..Subscribers::default() }
         });
+
         let before = users.route_state(self.routes_qos_0);
         for (listed, step) in [(old, -1), (new, 1)] {
             let Some((subscribed, away_from)) = listed else { continue };
             let is_routed = subscribed.qos != QoS::AtMostOnce && (shared.is_some() || subscribed.condition().is_none());
             users.adjust_counts(is_routed, away_from, step);
+
             if subscribed.qos != QoS::AtMostOnce {
                 self.routed_subscriptions = self.routed_subscriptions.saturating_add_signed(step.into());
             }
+
             if away_from.is_some() {
                 self.offline_subscriptions = self.offline_subscriptions.saturating_add_signed(step.into());
             }
         }
+
         let may_fold = |listed: Option<IndexedSubscription<'_>>| listed.is_some_and(|(one, _)| one.may_fold());
         let step = i32::from(may_fold(new)) - i32::from(may_fold(old));
         let pattern = if step == 0 { None } else { self.patterns.pattern_of(client_id, filter) };
         if pattern.as_ref().is_some_and(|pattern| self.patterns.count(pattern, filter, step)) {
             users.folded = users.folded.saturating_add_signed(step);
         }
+
         if let Some(members) = &mut users.members {
             members.connected.remove(&slot);
             members.offline.remove(&slot);
@@ -134,6 +143,7 @@ impl FilterIndex {
                 Some(false) => self.plain.remove(&slot, filter),
                 None => false,
             };
+
             if let Some((subscribed, _)) = new {
                 let options = Options::of(subscribed, None);
                 match AcceptedConditions::of(subscribed) {
@@ -142,17 +152,20 @@ impl FilterIndex {
                 };
             }
         }
+
         // An unchanged route is announced again, because the client's QoS 0 messages are queued only from nodes that
         // have seen a route change since its detach.
         let is_offline = self.routes_qos_0 && shared.is_none() && matches!(new, Some((_, Some(_))));
         if is_offline || users.route_state(self.routes_qos_0) != before {
             self.changes.push(users.route(filter, self.routes_qos_0));
         }
+
         self.changes.extend(old.and_then(|(old, _)| self.conditional.remove_route(old)));
         if users.all == 0 {
             self.subscribers.remove(filter);
             self.shared.remove_all(filter);
         }
+
         if let Some(pattern) = pattern {
             self.update_pattern_route(&pattern);
         }
@@ -194,15 +207,18 @@ impl FilterIndex {
         if !subscribed.is_suspended {
             return false;
         }
+
         if last_node.is_some() {
             self.offline_suspended = self.offline_suspended.saturating_add_signed(step.into());
             self.offline_subscriptions = self.offline_subscriptions.saturating_add_signed(step.into());
         }
+
         if subscribed.is_shared() && subscribed.qos != QoS::AtMostOnce {
             let key = subscribed.key();
             let count = self.suspended_members.remove(&key).unwrap_or(0).saturating_add_signed(step);
             self.suspended_members.extend((count > 0).then_some((key, count)));
         }
+
         true
     }
 
@@ -274,6 +290,7 @@ impl Subscribers {
                 add(&mut self.routed_connected);
             }
         }
+
         if let Some(node) = away_from {
             self.offline.adjust(node, step);
         }

@@ -68,12 +68,14 @@ impl NeededMessages {
     pub(crate) fn add_reference(&mut self, delivery: &Delivery) {
         self.deliveries += 1;
         let Some(place) = delivery.log_position() else { return };
+
         // Fast path without a search: the newest message is being fanned out to many inboxes.
         if let Some(mut last) = self.extra_references.last_entry().filter(|last| *last.key() == place) {
             *last.get_mut() += 1;
             count_broadcast(&mut self.broadcasts, delivery, *last.get(), u64::saturating_add);
             return;
         }
+
         let (first, bit) = block_and_bit(place);
         let bytes = u64::from(delivery.bytes);
         match self.search(first).map(|at| &mut self.blocks[at]) {
@@ -91,6 +93,7 @@ impl NeededMessages {
                 self.blocks.insert_at(at, Block { first, bits: bit, bytes });
             }
         }
+
         self.bytes += bytes;
     }
 
@@ -109,6 +112,7 @@ impl NeededMessages {
             block.bits &= !bit;
             block.bytes -= u64::from(delivery.bytes);
             self.bytes -= u64::from(delivery.bytes);
+
             if block.bits == 0 {
                 self.blocks.remove_at(at);
             }
@@ -126,6 +130,7 @@ impl NeededMessages {
                 break;
             }
         }
+
         entries
     }
 

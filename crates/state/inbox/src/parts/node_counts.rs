@@ -37,6 +37,7 @@ impl NodeCounts {
             }
             if counts.is_empty() { NodeCounts::Empty } else { NodeCounts::Many(counts) }
         };
+
         *self = match std::mem::take(self) {
             NodeCounts::Empty => one(0),
             NodeCounts::One(known, count) if known == node => one(count),

@@ -35,9 +35,11 @@ impl PackedDeliveries {
             delivery.expires_at.map_or(0, NonZeroU64::get),
             delivery.labels.as_ref().map_or(0, |labels| self.labels.number_of(labels)),
         ];
+
         let first = self.bytes.len();
         self.bytes
             .push(if delivery.exactly_once { EXACTLY_ONCE } else { 0 } | if delivery.retain { RETAIN } else { 0 });
+
         for (bit, (number, last)) in numbers.into_iter().zip(self.last).enumerate() {
             let mut rest = zigzag(last, number);
             self.bytes[first] |= u8::from(rest != 0) << bit;
@@ -46,6 +48,7 @@ impl PackedDeliveries {
                 rest >>= 7;
             }
         }
+
         self.last = numbers;
         self.len += 1;
     }
@@ -60,6 +63,7 @@ impl PackedDeliveries {
                     *number = unzigzag(*number, varint(&mut rest)?);
                 }
             }
+
             let [number, index, ordinal, bytes, expires_at, labels] = numbers;
             Some(Delivery {
                 number: number.wrapping_add(position),
@@ -92,6 +96,7 @@ fn varint(bytes: &mut impl Iterator<Item = u8>) -> Option<u64> {
             return Some(number);
         }
     }
+
     None
 }
 

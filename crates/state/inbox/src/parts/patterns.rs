@@ -47,12 +47,14 @@ impl PatternIndex {
             *count = count.saturating_add_signed(step);
             return true;
         }
+
         let candidate = (pattern.clone(), filter.clone());
         if step > 0 {
             self.candidates.insert(candidate);
         } else {
             self.candidates.remove(&candidate);
         }
+
         false
     }
 
@@ -61,15 +63,18 @@ impl PatternIndex {
         if self.announced.len() >= GROUP_PATTERNS_MAX || self.is_announced(pattern) {
             return None;
         }
+
         let first: (Arc<str>, Arc<str>) = (pattern.clone(), Arc::default());
         let candidates = self.candidates.range(first..).take_while(|(other, _)| other == pattern);
         let filters: Vec<_> = candidates.map(|(_, filter)| filter.clone()).collect();
         if filters.len() < FOLD_THRESHOLD {
             return None;
         }
+
         for filter in &filters {
             self.candidates.remove(&(pattern.clone(), filter.clone()));
         }
+
         self.announced.insert(pattern.clone(), filters.len() as u32);
         Some(filters)
     }

@@ -112,6 +112,7 @@ impl Queue {
                 return true;
             }
         }
+
         false
     }
 
@@ -131,10 +132,12 @@ impl Queue {
             Storage::Chunked(chunks) if !is_first_pinned => chunks.pop_front(),
             _ => None,
         };
+
         if let Some(first) = first {
             self.bytes -= u64::from(first.bytes);
             return Some(first);
         }
+
         self.unpack();
         self.remove_with(
             |one| !one.is_pinned(sent),
@@ -230,6 +233,7 @@ impl Queue {
             self.storage = Storage::compressed(kept.into_iter());
             taken
         };
+
         self.bytes -= taken.iter().map(|one| u64::from(one.bytes)).sum::<u64>();
         taken
     }

@@ -86,6 +86,7 @@ impl StoredSubscription {
         if self.condition().is_none() || self.qos.min(old.qos) == QoS::AtMostOnce || self.is_shared() {
             return;
         }
+
         self.joined = if self.condition() == old.condition() {
             old.joined.clone()
         } else {

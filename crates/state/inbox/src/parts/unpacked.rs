@@ -76,6 +76,7 @@ impl UnpackedQueue {
             if self.head.len() >= HEAD_MESSAGES_MIN && self.head.back().is_some_and(&is_wanted) {
                 return;
             }
+
             match tail.pop_chunk() {
                 Some(chunk) => self.head.extend(chunk.iter()),
                 None => self.tail = None,
@@ -111,13 +112,16 @@ mod tests {
                 list.push_back(delivery(queue.next()));
                 queue.push(delivery(0));
             }
+
             let number = queue.number_at(position);
             assert!(queue.iter_from(number).eq(list.range(position..).cloned()));
             assert_eq!(queue.remove(number), list.remove(position));
             assert_eq!(queue.remove_first_from(number), list.remove(position));
+
             for _ in 0..acknowledged {
                 assert_eq!(queue.pop_below(u64::MAX), list.pop_front());
             }
+
             queue.pack();
             assert_eq!([queue.len(), queue.bytes()], [list.len() as u64; 2]);
             assert!(queue.iter_from(0).eq(list.iter().cloned()));

@@ -45,15 +45,18 @@ impl Queues {
     pub(crate) fn append(&mut self, stored: &mut Snapshot, slot: Slot, delivery: Delivery, id: u64) {
         let is_will = stored.is_tracked_will(id);
         let Some(inbox) = stored.inboxes.get_mut(slot) else { return };
+
         self.needed.add_reference(&delivery);
         if let Some(connection) = &mut inbox.connection {
             if let Some(set_aside) = &mut connection.import_buffer {
                 // A will is not recorded yet: the import may fail, and discards the recorded messages if it succeeds.
                 return set_aside.push(delivery, id);
             }
+
             if inbox.queue.len() == 0 {
                 connection.last_progress_at = stored.time;
             }
+
             if connection.mark_changed(stored.index) {
                 self.record_change(inbox.node, stored.index, connection.attachment);
             }
@@ -63,16 +66,20 @@ impl Queues {
                 self.expiry_index.insert((at, slot));
                 inbox.next_expiry_at = at;
             }
+
             if let Some(filter) = delivery.shared() {
                 self.offline_backlogs.entry(filter.clone()).or_default().insert(slot);
             }
         }
+
         if is_will {
             stored.queued_ids.record_will(id, &inbox.client_id, delivery.shared());
         }
+
         if stored.policy.is_some() {
             inbox.queue.skip_held_packet_ids();
         }
+
         inbox.queue.push(delivery);
     }
 
@@ -95,25 +102,32 @@ impl Queues {
         let slot = *self.attachments.get(&line.attachment)?;
         let inbox = stored.inboxes.get_mut(slot)?;
         let before = inbox.usage();
+
         while let Some(finished) = inbox.queue.pop_below(line.finished_below) {
             self.needed.remove_reference(&finished);
         }
+
         for finished in line.finished.iter().filter_map(|number| inbox.queue.remove(*number)) {
             self.needed.remove_reference(&finished);
         }
+
         for received in line.received.iter().filter_map(|number| inbox.queue.mark_received(*number)) {
             self.needed.remove_reference(&received);
             self.needed.add_reference(&Delivery::pubrel_pending(received.number));
         }
+
         for packet_id in &line.released {
             inbox.awaiting_pubrel.remove(*packet_id);
         }
+
         if inbox.usage() != before {
             inbox.connection.as_mut()?.last_progress_at = stored.time;
         }
+
         if inbox.queue.len() == 0 {
             stored.end_overflow(slot);
         }
+
         Some(slot)
     }
 
@@ -133,9 +147,11 @@ impl Queues {
     pub(crate) fn count_drop(&mut self, stored: &mut Snapshot, slot: Slot, delivery: &Delivery) {
         self.record_loss(&stored.inboxes, LossReason::QueueFull, slot, delivery);
         stored.dropped_full += 1;
+
         if stored.policy.is_none() {
             return;
         }
+
         let drops = stored.drops.entry(slot).or_default();
         drops.count += 1;
         if drops.report == DropReport::Armed {
@@ -160,9 +176,11 @@ impl Queues {
         let Some(inbox) = stored.inboxes.get_mut(slot) else { return Vec::new() };
         let taken = inbox.queue.extract(inbox.sent_below, selects, reserve);
         taken.iter().for_each(|one| self.needed.remove_reference(one));
+
         if inbox.queue.len() == 0 {
             stored.end_overflow(slot);
         }
+
         self.index_offline(&mut stored.inboxes, slot, None);
         taken
     }
@@ -178,6 +196,7 @@ impl Queues {
                 self.offline_backlogs.entry(filter.clone()).or_default().insert(slot);
             }
         }
+
         self.expiry_index.insert((inbox.next_expiry_at, slot));
     }
 
@@ -198,6 +217,7 @@ impl Queues {
         if !self.expiry_index.remove(&(inbox.next_expiry_at, slot)) || self.offline_backlogs.is_empty() {
             return;
         }
+
         for delivery in inbox.queue.representatives(0) {
             if let Some(filter) = delivery.shared()
                 && let Some(slots) = self.offline_backlogs.get_mut(filter)

@@ -30,15 +30,18 @@ impl Queues {
         if relayed.map(|(_, (to, _))| to).any(|to| *to == recipients) {
             return;
         }
+
         let parked = stored.parked.get(&filter).into_iter().flat_map(|parked| parked.iter_from(0));
         let mut moved: Vec<Delivery> =
             parked.map(|(one, ())| one.clone()).take_while(|one| capacity.try_reserve(one)).collect();
         if let Some(last) = moved.last() {
             self.unpark(stored, &filter, last.number + 1);
         }
+
         if from_offline {
             moved.extend(self.take_from_offline(stored, &filter, capacity));
         }
+
         for delivery in moved {
             self.needed.add_reference(&delivery);
             stored.relays.entry(to).or_default().push(delivery, (recipients.clone(), 0));
@@ -91,6 +94,7 @@ impl Queues {
             }
             taken.extend(self.remove_offline_messages(stored, slot, selects, |one| capacity.try_reserve(one)));
         }
+
         taken
     }
 

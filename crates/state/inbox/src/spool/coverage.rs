@@ -46,6 +46,7 @@ impl Coverage {
                 } else if !self.is_recording && self.heartbeat_ms > 0 {
                     self.add(CoverageGap { from_ms: self.heartbeat_ms, to_ms, is_outage: false });
                 }
+
                 self.heartbeat_ms = to_ms;
                 self.is_recording = is_recording;
             }

@@ -117,6 +117,7 @@ impl Spools {
                 retried.retain(|offsets| offsets.end > spool.head.offset);
             }
         }
+
         Some(())
     }
 
@@ -128,10 +129,12 @@ impl Spools {
         appends: &mut Vec<SpoolAppend>,
     ) {
         let mut exports = exports.to_vec();
+
         // An entry can have several records for one spool, so the marks move only after all are checked.
         for export in &mut exports {
             export.spools.retain(|id| self.pinned.high_water_mark(id, partition) < Some(position));
         }
+
         for export in &exports {
             self.export(export, appends);
             for id in &export.spools {
@@ -149,6 +152,7 @@ impl Spools {
                 if receipts.len() > RECEIPTS_MAX {
                     receipts.pop_first();
                 }
+
                 if earlier.is_none_or(|(stored_by, stored)| stored_by == *epoch || stored != *fingerprint) {
                     exports.iter().for_each(|export| self.export(export, appends));
                 }

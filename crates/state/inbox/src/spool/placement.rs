@@ -70,9 +70,11 @@ impl Placement {
         let released = self.released;
         let has_retries = spools.retries.pending_records() > 0;
         self.cuts.retain(|cut| cut.0 > released || cut.1.sequence > spools.main.head.sequence || has_retries);
+
         if self.cuts.len() == CUTS_MAX {
             self.cuts.remove(0);
         }
+
         self.cuts.push((revision, position));
         self.pinned = pinned;
         self.revision = revision;
@@ -101,6 +103,7 @@ impl Spools {
                 placement.released = placement.released.max(revision);
             }
         }
+
         Some(())
     }
 }
@@ -120,6 +123,7 @@ mod tests {
             let mut sent = vec![Vec::new(); GROUPS.into()];
             for revision in 0..5_u8 {
                 let pinned = Some(series >> (2 * revision) & 3).filter(|group| *group < GROUPS).map(InboxGroup);
+
                 // The second round also repeats the command, as a retry does.
                 for _ in 0..2 {
                     for (publisher, records) in sent.iter_mut().enumerate() {
@@ -128,12 +132,14 @@ mod tests {
                         records.push((group, tail.sequence));
                         tail.sequence += 1;
                     }
+
                     for (group, spools) in (0..GROUPS).map(InboxGroup).zip(&mut groups) {
                         let change = PlacementChange::Move { group, pinned, revision: revision.into() };
                         spools.change_placement(&sink, change).unwrap();
                     }
                 }
             }
+
             let cuts_before = |(group, sequence): (usize, u64)| {
                 groups[group].placements[&sink].cuts.iter().filter(|cut| cut.1.sequence <= sequence).count()
             };

@@ -144,6 +144,7 @@ impl Resyncs {
             }
             ResyncAction::Cancel => return,
         }
+
         if resync != Resync::default() {
             self.0.insert(key, resync);
         }

@@ -16,14 +16,17 @@ impl Spools {
             SpoolChange::Remove { spool: id, tail } => {
                 self.by_id.get(id).filter(|spool| spool.tail == *tail)?;
                 self.record_loss(LossReason::RecordsDeleted, id, self.undelivered(id));
+
                 for id in id.counterpart().iter().chain([id]) {
                     self.by_id.remove(id);
                     self.blocks.remove(id);
                     self.pinned.spools.remove(id);
                 }
+
                 if let SpoolId::Source(name) = id {
                     self.sources.remove(name);
                 }
+
                 if let SpoolId::Sink(name) = id {
                     self.by_id.remove(&SpoolId::Retries(name.clone()));
                     self.by_id.remove(&SpoolId::RetryKeys(name.clone()));
@@ -37,6 +40,7 @@ impl Spools {
                 if matches!(spool, SpoolId::DeadLetters(_)) {
                     self.record_loss(LossReason::Expired, spool, *dropped);
                 }
+
                 let spool = self.get_or_create(spool);
                 spool.health = health.clone();
                 spool.moved += published;
@@ -95,6 +99,7 @@ impl Spools {
                 self.limit_delivered(sink);
             }
         }
+
         if let SpoolChange::Advance(advance)
         | SpoolChange::AdvanceExpired(advance, _)
         | SpoolChange::Defer { advance, .. } = change
@@ -102,6 +107,7 @@ impl Spools {
         {
             self.limit_delivered(sink);
         }
+
         Some(())
     }
 
@@ -156,16 +162,20 @@ impl Spools {
         if start.sequence == 0 {
             spool.created_ms = unix_ms;
         }
+
         spool.tail = start.after(record);
         appends.push(SpoolAppend { number: spool.number, offset: start.offset, record: record.clone() });
+
         if !id.is_history() {
             return;
         }
+
         let blocks = self.blocks.entry(id.clone()).or_default();
         let is_open = |block: &&mut Block| {
             start.offset - block.start.offset < BLOCK_BYTES
                 && unix_ms.saturating_sub(block.earliest_ms) < BLOCK_DURATION_MS
         };
+
         match blocks.back_mut().filter(is_open) {
             Some(block) => {
                 (block.earliest_ms, block.latest_ms) = (block.earliest_ms.min(unix_ms), block.latest_ms.max(unix_ms))
@@ -193,10 +203,12 @@ impl Spools {
         let removed = advance.to.sequence.checked_sub(advance.from.sequence)?;
         (expired.saturating_add((advance.moved.len() + deferred.len()) as u64) <= removed).then_some(())?;
         self.advance(advance, appends)?;
+
         if expired > 0 {
             self.record_loss(LossReason::Expired, &advance.spool, expired);
             self.get_or_create(&SpoolId::DeadLetters(name.clone())).dropped += expired;
         }
+
         let retries = SpoolId::Retries(name.clone());
         deferred.iter().for_each(|record| self.append(&retries, record, 0, appends));
         Some(())
@@ -213,6 +225,7 @@ impl Spools {
         is_within.then_some(())?;
         spool.head = *to;
         spool.moved += moved.len() as u64;
+
         let is_empty = spool.tail == *to;
         if let Some(blocks) = self.blocks.get_mut(id) {
             // The block that contains the head stays, because it may have grown since the command was proposed.
@@ -221,12 +234,15 @@ impl Spools {
             }
             blocks.front_mut().into_iter().for_each(|first| first.start = *to);
         }
+
         if matches!(id, SpoolId::DeadLetters(_) | SpoolId::SourceDeadLetters(_)) {
             self.record_loss(LossReason::RecordsDeleted, id, to.sequence - from.sequence - moved.len() as u64);
         }
+
         if let Some(target) = id.counterpart() {
             moved.iter().for_each(|record| self.append(&target, record, 0, appends));
         }
+
         Some(())
     }
 }

@@ -50,6 +50,7 @@ impl InboxState {
         {
             return None;
         }
+
         let queued = self.fan_out(publish, place, false);
         let is_unmatched = queued.inboxes == 0 && self.stored.has_format_8() && !self.has_subscriber(publish);
         Some(if is_unmatched { Outcome::Unmatched } else { Outcome::Queued(queued) })
@@ -113,6 +114,7 @@ impl InboxState {
                 &mut queued,
             );
         }
+
         Some(Outcome::Queued(queued))
     }
 
@@ -127,6 +129,7 @@ impl InboxState {
             else {
                 continue;
             };
+
             if publish.to.choice == MemberChoice::Transferred
                 || self.budget().may_park(&filter, &delivery)
                 || self.may_exceed_limits(IncomingMessage { message, id: publish.id, is_from_feed, recipients: 1 })
@@ -134,12 +137,14 @@ impl InboxState {
                 self.queues.store_orphan(&mut self.stored, delivery);
                 continue;
             }
+
             let to = Recipients { shared: vec![filter], choice: MemberChoice::Overflow, ..Recipients::default() };
             let overflow = Publish { to, ..publish.clone() };
             if self.stored.policy.is_none() || !self.fan_out(&overflow, place, is_from_feed).unserved.is_empty() {
                 self.queues.count_shared_drop(&mut self.stored, &delivery);
             }
         }
+
         queued
     }
 
@@ -154,17 +159,20 @@ impl InboxState {
                 options.labels,
             )
         };
+
         let mut queued = EnqueueResult::default();
         if to.plain {
             // The group's leader proposes wills and events from its own state, without consulting the routes.
             let routes_index = if is_from_feed { self.stored.index } else { to.routes_index };
             let mut matches = std::mem::take(&mut self.matches);
             self.find_matches(publish, &mut matches);
+
             let offer = IncomingMessage { recipients: matches.len(), ..offer };
             for (slot, options) in matches.drain(..) {
                 if message.retain && options.is_copying_retained {
                     self.routing.mark_superseded(&mut self.stored.inboxes, slot, &message.topic);
                 }
+
                 if options.qos.min(message.qos) != QoS::AtMostOnce {
                     if let Some(delivery) = delivery_by(options) {
                         self.enqueue(slot, delivery, offer, &mut queued);
@@ -174,9 +182,11 @@ impl InboxState {
                     self.enqueue(slot, published.at_qos_0(retain, options.labels.as_deref()), offer, &mut queued);
                 }
             }
+
             matches.shrink_to(MATCH_BUFFER_CAPACITY);
             self.matches = matches;
         }
+
         for filter in &to.shared {
             if to.choice != MemberChoice::Transferred
                 && self.stored.is_tracked_will(*id)
@@ -185,6 +195,7 @@ impl InboxState {
                 queued.inboxes += 1;
                 continue;
             }
+
             let member = self.budget().choose_member(filter, to.choice, &published);
             if let Some((slot, _)) = member
                 && !matches!(to.choice, MemberChoice::ByHash(_))
@@ -194,6 +205,7 @@ impl InboxState {
                     None => drop(self.stored.round_robin_cursors.insert(filter.clone(), slot)),
                 }
             }
+
             match member.and_then(|(slot, options)| Some((slot, delivery_by(options)?))) {
                 Some((slot, delivery)) if to.choice == MemberChoice::Transferred => {
                     self.queues.append(&mut self.stored, slot, delivery, 0)
@@ -202,6 +214,7 @@ impl InboxState {
                 None => queued.unserved.push(filter.clone()),
             }
         }
+
         queued
     }
 
@@ -212,6 +225,7 @@ impl InboxState {
             let both = publish.publisher.as_ref().zip(self.stored.inboxes.get(slot));
             both.is_some_and(|((client_id, _), inbox)| *client_id == inbox.client_id)
         };
+
         let Publish { message, to, .. } = publish;
         self.routing.filters.for_each_plain_match(&message.topic, &to.conditions, to.routes_index, |slot, options| {
             if !(options.no_local && is_publisher(slot)) {
@@ -222,6 +236,7 @@ impl InboxState {
                 matches.push((slot, Options { is_copying_retained: true, ..Options::default() }));
             }
         });
+
         matches.sort_unstable_by_key(|(slot, _)| *slot);
         matches.dedup_by(|(slot, options), (kept_slot, kept)| {
             if slot == kept_slot {
@@ -235,6 +250,7 @@ impl InboxState {
     fn enqueue(&mut self, slot: Slot, delivery: Delivery, offer: IncomingMessage<'_>, queued: &mut EnqueueResult) {
         let now = self.stored.time;
         let Some(inbox) = self.stored.inboxes.get(slot).filter(|inbox| !inbox.has_expired(now)) else { return };
+
         let budget = self.budget();
         let allowance = budget.allowance(inbox, &offer.message.topic, offer.recipients);
         if self.stored.queued_ids.client_has(offer.id, &inbox.client_id, delivery.shared()) {
@@ -251,10 +267,12 @@ impl InboxState {
             } else {
                 self.queues.count_drop(&mut self.stored, slot, &delivery);
             }
+
             if offer.is_event() {
                 self.queues.record_missed_event(&mut self.stored, slot);
             }
         }
+
         queued.pressure = queued.pressure.max(self.budget().pressure_of(slot, allowance, now));
     }
 
@@ -272,22 +290,27 @@ impl InboxState {
     fn drop_oldest_for(&mut self, slot: Slot, new: &Delivery, allowance: Allowance) -> bool {
         let inbox = self.stored.inboxes.get(slot).filter(|inbox| inbox.import_buffer().is_none());
         let Some(inbox) = inbox.filter(|_| self.budget().group_has_capacity(new)) else { return false };
+
         // The queue itself is not full, and its oldest message may not be a broadcast.
         if allowance == Allowance::Restricted && self.budget().has_capacity(inbox, new, Allowance::Normal) {
             return false;
         }
+
         let sent = inbox.sent_upper_bound(true);
         let bytes_before = inbox.queue.bytes();
+
         // Prefer to drop messages numbered `sent` or higher. The connection may already have read earlier ones, and
         // would deliver them although they count as dropped.
         let remove_one = |inbox: &mut Inbox| {
             let unread = inbox.connection.is_some().then(|| inbox.queue.remove_first_from(sent)).flatten();
             unread.or_else(|| inbox.queue.remove_oldest(sent))
         };
+
         while let Some(oldest) = self.stored.inboxes.get_mut(slot).and_then(remove_one) {
             self.queues.needed.remove_reference(&oldest);
             self.queues.count_drop(&mut self.stored, slot, &oldest);
             self.queues.update_offline_backlogs(&self.stored.inboxes, slot, &oldest);
+
             let Some(inbox) = self.stored.inboxes.get(slot) else { break };
             let bytes = inbox.queue.bytes();
             if bytes == 0
@@ -297,6 +320,7 @@ impl InboxState {
                 return true;
             }
         }
+
         false
     }
 
@@ -309,6 +333,7 @@ impl InboxState {
                 if bookmark != from || until <= from {
                     return Outcome::GroupOffset(bookmark);
                 }
+
                 self.stored.group_offsets.insert(group, until);
                 self.ingest_contents(take, place);
                 Outcome::GroupOffset(until)
@@ -332,12 +357,15 @@ impl InboxState {
             }
             self.stored.epochs.insert_max(client_id, *epoch);
         }
+
         for (publish, place) in take.messages.iter().zip(place.onwards()) {
             self.fan_out_or_orphan(publish, place, matches!(take.source, IngestSource::Feed { .. }));
         }
+
         for (client_id, epoch) in &take.closed_connections {
             self.stored.epochs.insert_max(client_id, Epoch(epoch.0.saturating_add(1)));
         }
+
         ended
     }
 
@@ -351,6 +379,7 @@ impl InboxState {
         {
             return None;
         }
+
         let (outcome, is_new) = match accept {
             None => (Outcome::Done, true),
             Some(Operation::Accept { attachment, packet_id, publish, other_groups }) => {
@@ -360,9 +389,11 @@ impl InboxState {
             }
             Some(_) => return None,
         };
+
         if is_new {
             exports.iter().for_each(|export| self.stored.spools.export(export, &mut self.spool_appends));
         }
+
         Some(outcome)
     }
 
@@ -384,6 +415,7 @@ impl InboxState {
                     export.spools.retain(|spool| spools.contains(spool));
                     self.stored.spools.export(&export, &mut self.spool_appends);
                 }
+
                 Outcome::Done
             }
             RepublishAction::Publish { publish, other_groups } => {
@@ -401,6 +433,7 @@ fn merge(kept: &mut Options, other: &Options) {
     kept.qos = kept.qos.max(other.qos); // MQTT-3.3.4-2
     kept.retain_as_published |= other.retain_as_published;
     kept.is_copying_retained |= other.is_copying_retained;
+
     if other.labels.is_some() {
         let both = kept.labels.iter().chain(&other.labels);
         let mut ids: Vec<_> = both.flat_map(|labels| &labels.subscription_ids).copied().collect();

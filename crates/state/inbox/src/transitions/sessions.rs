@@ -22,20 +22,24 @@ impl InboxState {
         if self.epoch_of(&attach.client_id).max(self.stored.epochs.get(&attach.client_id)) > Some(attach.epoch) {
             return None;
         }
+
         let resumes = |inbox: &Inbox| {
             (inbox.session, inbox.login.username()) == (attach.session, &*attach.username)
                 && !inbox.has_expired(self.stored.time)
                 && inbox.import_buffer().is_none()
         };
+
         let (kept, ended) = match self.inbox_of(&attach.client_id) {
             Some((slot, inbox)) if resumes(inbox) => (Some(slot), None),
             Some((slot, _)) => (None, self.remove_inbox(slot)),
             None if self.budget().has_capacity_for_inbox() => (None, None),
             None => return Some(Outcome::Full),
         };
+
         let login = || Login::new(&attach.username, &attach.identity);
         let slot = kept.unwrap_or_else(|| self.insert_inbox(Inbox::new(&attach.client_id, login(), attach.session)));
         self.queues.unindex_offline(&self.stored.inboxes, slot);
+
         let inbox = self.stored.inboxes.get_mut(slot)?;
         if let Some(former) = &inbox.connection {
             self.queues.attachments.remove(&former.attachment);
@@ -43,14 +47,17 @@ impl InboxState {
         } else {
             self.routing.change_presence(slot, inbox, Some(inbox.node), None);
         }
+
         inbox.sent_below = inbox.sent_upper_bound(self.stored.policy.is_some());
         inbox.queue.unpack();
         inbox.epoch = attach.epoch;
         inbox.node = owner.node;
         inbox.expiry_s = attach.expiry_s;
+
         if inbox.login.identity() != attach.identity {
             inbox.login = login();
         }
+
         self.stored.last_attachment.0 += 1;
         self.queues.attachments.insert(self.stored.last_attachment, slot);
         inbox.connection = Some(Box::new(Connection {
@@ -61,6 +68,7 @@ impl InboxState {
             import_buffer: (attach.expects_import && kept.is_none()).then(Box::default),
             last_change_index: None,
         }));
+
         self.stored.forget_detach(slot);
         let suspended = self.stored.inboxes.get(slot)?.suspended_filters();
         Some(match self.attach_outcome(slot, kept.is_some(), ended)? {
@@ -100,9 +108,11 @@ impl InboxState {
         if self.fenced_up_to(node) >= Some(up_to) {
             return Outcome::Ended(Vec::new());
         }
+
         self.stored.fences.insert(node, up_to);
         self.queues.losses.fence(node, up_to);
         self.stored.last_batches.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
+
         let fenced = |slot: &Slot| {
             let inbox = self.stored.inboxes.get(*slot).filter(|inbox| inbox.node == node)?;
             (inbox.connection.as_ref()?.incarnation <= up_to)
@@ -110,6 +120,7 @@ impl InboxState {
         };
         let fenced: Vec<_> = self.queues.attachments.values().filter_map(fenced).collect();
         let ended = fenced.into_iter().filter_map(|(slot, sent)| self.disconnect(slot, sent)).collect();
+
         // Discard the list of this node's recently changed inboxes, because the node may never return. If the node is
         // still running, it checks all its inboxes once instead.
         self.queues.changed_attachments.insert(node, ChangeWindow::beginning_after(self.stored.index));
@@ -121,13 +132,16 @@ impl InboxState {
         if inbox.import_buffer().is_some() {
             return self.remove_inbox(slot);
         }
+
         self.queues.attachments.remove(&inbox.connection.take()?.attachment);
         inbox.sent_below = inbox.sent_below.max(sent.min(inbox.queue.next()));
         inbox.ends_at = self.stored.time.plus_ms(u64::from(inbox.expiry_s) * 1000);
         self.routing.change_presence(slot, inbox, None, Some(inbox.node));
+
         if inbox.expiry_s == 0 {
             return self.remove_inbox(slot);
         }
+
         inbox.queue.pack();
         inbox.awaiting_pubrel.shrink();
         self.stored.record_detach(slot);
@@ -150,19 +164,24 @@ impl InboxState {
     pub(crate) fn remove_inbox(&mut self, slot: Slot) -> Option<EndedSession> {
         self.queues.unindex_offline(&self.stored.inboxes, slot);
         self.clients.remove(slot, &self.stored.inboxes);
+
         let inbox = self.stored.inboxes.remove(slot)?;
         self.stored.drops.remove(&slot);
         self.stored.forget_detach(slot);
         self.queues.drops_to_report.remove(&slot);
+
         // Remember the epoch, so that a late attach from an earlier connection is still rejected.
         self.stored.epochs.insert_max(&inbox.client_id, inbox.epoch);
+
         if let Some(connection) = &inbox.connection {
             self.queues.attachments.remove(&connection.attachment);
             self.queues.record_change(inbox.node, self.stored.index, connection.attachment);
         }
+
         for subscribed in &inbox.subscriptions {
             self.routing.unindex(slot, &inbox, subscribed);
         }
+
         let sent = inbox.sent_upper_bound(self.stored.policy.is_some());
         let mut lost = 0;
         for delivery in inbox.deliveries() {
@@ -176,9 +195,11 @@ impl InboxState {
                 lost += 1;
             }
         }
+
         let has_expired = inbox.expiry_s > 0 && inbox.has_expired(self.stored.time);
         let reason = if has_expired { LossReason::SessionExpired } else { LossReason::SessionDeleted };
         self.queues.losses.add(Loss::of_client(reason, &inbox.client_id), lost);
+
         inbox.import_buffer().is_none().then(|| EndedSession {
             client_id: inbox.client_id.clone(),
             username: inbox.login.username().into(),
@@ -210,12 +231,14 @@ impl InboxState {
                     |one| one.expires_at.is_some_and(|at| at.get() <= now.0),
                     |_| true,
                 );
+
                 self.stored.dropped_expired += expired.len() as u64;
                 expired
                     .iter()
                     .for_each(|one| self.queues.record_loss(&self.stored.inboxes, LossReason::Expired, slot, one));
             }
         }
+
         Outcome::Ended(ended)
     }
 
@@ -229,23 +252,29 @@ impl InboxState {
                 None => Some(Delivery::pubrel_pending(*number)),
             };
             let Some(delivery) = delivery else { continue };
+
             if let Some(direct) = direct.as_ref().filter(|direct| direct.id != 0) {
                 self.stored.queued_ids.record_import(direct.id, &inbox.client_id, direct.shared.as_ref());
             }
+
             self.queues.needed.add_reference(&delivery);
             inbox.queue.skip_to(*number);
             inbox.queue.push(delivery);
         }
+
         inbox.sent_below = inbox.sent_below.max(import.sent_below);
         for packet_id in &import.awaiting_pubrel {
             inbox.awaiting_pubrel.insert(*packet_id);
         }
+
         if !import.is_last {
             return Some(Outcome::Done);
         }
+
         inbox.queue.skip_to(inbox.sent_below);
         let connection = inbox.connection.as_mut()?;
         connection.last_progress_at = self.stored.time;
+
         let set_aside = connection.import_buffer.take()?;
         for (delivery, id) in set_aside.iter_from(0) {
             self.queues.needed.remove_reference(delivery);
@@ -253,6 +282,7 @@ impl InboxState {
                 self.queues.append(&mut self.stored, slot, delivery.clone(), *id);
             }
         }
+
         self.attach_outcome(slot, true, None)
     }
 
@@ -260,8 +290,10 @@ impl InboxState {
         if part.number != self.stored.restored_parts {
             return (part.number < self.stored.restored_parts).then_some(Outcome::Done);
         }
+
         self.stored.restored_parts += 1;
         part.sessions.iter().for_each(|session| self.restore_session(session));
+
         for ((message, recipients), place) in part.messages.iter().zip(place.onwards()) {
             let published = Delivery::new(message, place, self.stored.time);
             for to in recipients {
@@ -281,6 +313,7 @@ impl InboxState {
                 }
             }
         }
+
         self.allow_excess_if_over_limit();
         Some(Outcome::Done)
     }
@@ -289,6 +322,7 @@ impl InboxState {
         if self.inbox_of(&session.client_id).is_some() {
             return;
         }
+
         let slot = self.insert_inbox(Inbox {
             epoch: session.epoch,
             node: session.node,
@@ -296,6 +330,7 @@ impl InboxState {
             ends_at: self.stored.time.plus_ms(session.expires_in_ms),
             ..Inbox::new(&session.client_id, Login::new(&session.username, &session.identity), Epoch(0))
         });
+
         self.queues.index_offline(&mut self.stored.inboxes, slot, None);
         self.routing.subscribe(&mut self.stored, &mut self.queues.losses, slot, &session.subscriptions);
     }
@@ -308,6 +343,7 @@ impl InboxState {
         if is_new && *subscriptions_max > 0 && inbox.subscriptions.len() >= *subscriptions_max as usize {
             return Some(Outcome::Full);
         }
+
         self.routing.subscribe(&mut self.stored, &mut self.queues.losses, slot, std::slice::from_ref(subscription))
     }
 
@@ -336,6 +372,7 @@ impl InboxState {
         if inbox.subscriptions[at].is_suspended && !messages.is_empty() {
             return None;
         }
+
         let labels = Labels::of(inbox.subscriptions[at].subscription_id.as_slice(), None);
         let mut copied = 0;
         for (message, place) in messages.iter().zip(place.onwards()) {
@@ -352,8 +389,10 @@ impl InboxState {
                 }
                 (Some(_), _) => break,
             }
+
             copied += 1;
         }
+
         let inbox = self.stored.inboxes.get_mut(slot)?;
         let subscribed = &mut inbox.subscriptions[at];
         let bookmark = &mut subscribed.retained_copy.as_mut()?.offset;
@@ -361,11 +400,13 @@ impl InboxState {
         if after.is_some() || partition > bookmark.partition {
             *bookmark = RetainedOffset { partition, after };
         }
+
         if is_last && copied == messages.len() {
             self.routing.superseded_count -= subscribed.superseded_count();
             subscribed.retained_copy = None;
             self.routing.filters.replace(slot, &inbox.client_id, Some((subscribed, None)), Some((subscribed, None)));
         }
+
         Some(Outcome::Copied(copied as u32))
     }
 }

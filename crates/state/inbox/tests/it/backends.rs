@@ -53,9 +53,11 @@ fn limits_per_user_reach_offline_sessions_and_an_older_revision_is_ignored() {
     names.iter().for_each(|name| offline(&mut world, name, "t"));
     world.publish_times(3, sized("t", 100));
     world.housekeep(set_limits(5));
+
     world.housekeep(InboxMaintenance::SetUserLimits { revision: 4, limits: Arc::default() });
     world.publish_times(20, sized("t", 100));
     assert_eq!(names.map(|name| queued(&world, name)), [9, 3, 5], "a lowered limit removes nothing");
+
     world.housekeep(InboxMaintenance::SetUserLimits { revision: 6, limits: Arc::default() });
     world.publish_times(20, sized("t", 100));
     assert_eq!(names.map(|name| queued(&world, name)), [9, 5, 5]);
@@ -95,6 +97,7 @@ fn broadcasts_stop_at_their_budget_except_for_connected_devices() {
     world.publish_times(900, sized("all", 100));
     assert!(world.state.fill_report(0).broadcasts.used.abs_diff(250_000) < 1000);
     assert_eq!(queued(&world, "online"), 900);
+
     world.now = ClusterTime(20_000);
     world.housekeep(InboxMaintenance::Expire(100));
     assert_eq!(world.state.fill_report(0).broadcasts.used, 0);
@@ -117,6 +120,7 @@ fn the_report_names_the_largest_queues_that_are_over_half_full() {
         offline(&mut world, name, name);
         world.publish_times(count, sized(name, 100));
     }
+
     let report = world.state.fill_report(1);
     assert_eq!((report.filling_count, report.filling.as_slice()), (2, report.largest.as_slice()));
     assert_eq!(
@@ -133,6 +137,7 @@ fn the_stored_bytes_of_limits_per_user_do_not_change() {
         Step::Maintenance(set_limits(5)).needs_format_8()
             && world.state.snapshot().sections().unwrap().needs_format_8()
     );
+
     hold_in(8, "user-limits-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "user-limits-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
@@ -148,11 +153,13 @@ fn raise_limit(world: &mut World, name: &str) {
 fn a_backend_that_shares_a_filter_with_the_devices_keeps_its_messages() {
     let mut world = world(1 << 20, 1_000_000).with_policy(QueuePolicy::DropOldest);
     (0..40).for_each(|number| offline(&mut world, &format!("car-{number}"), "all"));
+
     for (name, filter) in [("busy", "telemetry"), ("wildcard", "all/#"), ("device", "command")] {
         let attachment = world.subscriber(name, filter);
         world.subscribe(attachment, subscription("all", AtLeastOnce));
         world.detach(attachment, 0, 10);
     }
+
     offline(&mut world, "raised", "all");
     raise_limit(&mut world, "raised");
     world.publish(publish("command", "unlock", AtLeastOnce));
@@ -168,6 +175,7 @@ fn a_user_with_a_raised_limit_has_a_larger_share_of_a_full_group() {
     (0..19).for_each(|number| offline(&mut world, &format!("car-{number}"), &format!("command/{number}")));
     offline(&mut world, "backend", "telemetry");
     raise_limit(&mut world, "backend");
+
     for topic in ["command/0", "command/1", "telemetry"] {
         world.publish_times(300, sized(topic, 1000 - 32));
     }
@@ -183,10 +191,12 @@ fn after_commands(mut world: World, offline_ms: u64) -> [usize; 2] {
         world.subscribe(attachment, subscription(&filter, AtLeastOnce));
         world.detach(attachment, 0, 86_400);
     }
+
     world.now = world.now.plus_ms(offline_ms);
     for number in 0..100 {
         world.publish(sized(&format!("command/car-{}", number % 10), 10_000 - 32));
     }
+
     world.publish_times(330, sized("telemetry", 1000 - 32));
     ["car-0", "backend"].map(|name| queued(&world, name))
 }

@@ -72,9 +72,11 @@ fn a_subscription_with_a_condition_receives_only_the_messages_that_list_it() {
     for (name, condition) in [("hot", Some(HOT)), ("red", Some(RED)), ("all", None)] {
         subscriber(&mut world, name, "t", condition);
     }
+
     for publish in [passing("a", &[]), passing("b", &[HOT]), passing("c", &[HOT, RED])] {
         world.publish(publish);
     }
+
     assert_eq!(["hot", "red", "all"].map(|name| world.inbox(name)), ["0:b 1:c", "0:c", "0:a 1:b 2:c"]);
     assert_eq!(["t", "u"].map(|topic| world.state.conditions_for(topic)), [ids(&[HOT, RED]), vec![]]);
 }
@@ -102,11 +104,14 @@ fn pages_of_any_size_list_each_route_once_and_in_order() {
         (JOBS, None),
         (JOBS, Some(HOT)),
     ];
+
     for (number, (filter, condition)) in subscriptions.into_iter().enumerate() {
         subscriber(&mut world, &number.to_string(), filter, condition);
     }
+
     let direct = world.attach(connection("direct", 1)).attachment;
     world.subscribe(direct, Subscription { qos: AtMostOnce, ..conditional("qos-0", Some(HOT)) });
+
     let expected = [
         route(&jobs_key(HOT), Some(HOT), 1),
         route(JOBS, None, 1),
@@ -115,6 +120,7 @@ fn pages_of_any_size_list_each_route_once_and_in_order() {
         route("t", Some(HOT), 1),
         route("t/u", None, 1),
     ];
+
     for size in 1..=expected.len() {
         let mut listed: Vec<Route> = Vec::new();
         for _ in 0..=expected.len() {
@@ -156,10 +162,12 @@ fn a_replaced_condition_applies_only_to_messages_that_were_routed_before_the_cha
         else {
             panic!()
         };
+
         // Neither a repeated SUBSCRIBE nor a snapshot changes which messages are stale.
         world.subscribe(car, conditional("t", Some(RED)));
         world.state = world.reloaded();
         assert_eq!(subscriptions_of(&world, "car"), [conditional("t", Some(RED))]);
+
         let messages = [("neither", None, stale), ("old", Some(HOT), stale)].into_iter();
         let later = [("late", None, current), ("late", Some(HOT), current), ("new", Some(RED), current)];
         for (payload, passed, routes_index) in messages.chain(later) {
@@ -180,10 +188,12 @@ fn another_condition_moves_a_member_to_another_shared_subscription() {
             .map(|publish| world.publish(publish).unserved.len())
     };
     assert_eq!(unserved(&mut world, "a"), [0, 1, 1]);
+
     let changes = route_changes(&mut world, member, conditional(JOBS, Some(RED)));
     assert_eq!(changes, [route(&jobs_key(RED), Some(RED), 1), route(&jobs_key(HOT), Some(HOT), 0)]);
     assert_eq!(unserved(&mut world, "b"), [1, 0, 1]);
     assert_eq!(world.inbox("member"), "0:a 1:b");
+
     world.operate(Operation::Unsubscribe(member, vec![JOBS.into()]));
     assert_eq!(world.state.routes("", 9), []);
 }
@@ -196,12 +206,16 @@ fn an_offline_subscribe_needs_the_last_epoch_of_a_live_offline_session() {
         world.housekeep(offline_subscribe(name, epoch, conditional("t", Some(HOT)), 0))
     };
     assert_eq!(add(&mut world, "car", 1), Outcome::Stale, "the client is connected");
+
     world.detach(car, 0, 10);
     assert_eq!([add(&mut world, "car", 2), add(&mut world, "unknown", 1)], [Outcome::Stale, Outcome::Stale]);
+
     let outcome = add(&mut world, "car", 1);
     assert_eq!(outcome, Outcome::Subscribed(world.index()));
+
     world.publish(passing("a", &[HOT]));
     assert_eq!((world.inbox("car").as_str(), world.state.counts().offline_subscriptions), ("0:a", 1));
+
     world.now = world.now.plus_ms(11_000);
     assert_eq!(add(&mut world, "car", 1), Outcome::Stale, "the session has expired");
 }
@@ -212,8 +226,10 @@ fn an_offline_session_at_its_limit_accepts_only_a_replacement() {
     let car = subscriber(&mut world, "car", "t", Some(HOT));
     world.detach(car, 0, 10);
     assert_eq!(world.housekeep(offline_subscribe("car", 1, conditional("u", None), 1)), Outcome::Full);
+
     world.housekeep(offline_subscribe("car", 1, conditional("t", Some(RED)), 1));
     assert_eq!(subscriptions_of(&world, "car"), [conditional("t", Some(RED))]);
+
     world.housekeep(offline_subscribe("car", 1, conditional("u", None), 2));
     assert_eq!(subscriptions_of(&world, "car").len(), 2);
 }
@@ -226,6 +242,7 @@ fn a_full_queue_affects_only_the_messages_that_pass_its_condition() {
     world.publish_times(3, passing("a", &[HOT]));
     world.publish_times(5, passing("b", &[RED]));
     assert_eq!((world.inbox("car").as_str(), world.state.counts().dropped_full), ("0:a 1:a 2:a", 0));
+
     let levels = [fill_query(&[]), fill_query(&[RED]), fill_query(&[HOT, RED])].map(|query| world.answer(query));
     assert_eq!(levels, [FillLevel::Low, FillLevel::Low, FillLevel::Full].map(InboxQueryResponse::Fill));
 }
@@ -242,6 +259,7 @@ fn commands_need_format_7_only_if_they_have_a_condition_or_subscribe_an_offline_
             publish: Some(passing("a", &[])),
             other_groups,
         };
+
         let steps = [
             world.batch(vec![Operation::Subscribe(Attachment(1), vec![conditional("t", condition)])]),
             world.batch(vec![Operation::Publish(publish.clone())]),
@@ -264,14 +282,17 @@ fn restore_with(condition: Option<&str>) -> InboxMaintenance {
 fn conditions_and_offline_subscribes_keep_their_stored_bytes() {
     let mut world = World::default().with_policy(QueuePolicy::DropNewest);
     world.housekeep(restore_with(Some(HOT)));
+
     // The snapshot holds both kinds of replaced condition, a share key, and a relayed message with conditions.
     let [car, van] = [("car", Some(HOT)), ("van", None)].map(|(name, old)| subscriber(&mut world, name, "t", old));
     for attachment in [car, van] {
         world.subscribe(attachment, conditional("t", Some(RED)));
     }
+
     world.subscribe(car, conditional(JOBS, Some(HOT)));
     world.publish(job_for(HOT, "job"));
     world.publish(passing("round robin", &[HOT, RED]));
+
     let mut by_hash = passing("by hash", &[RED]);
     by_hash.to.choice = MemberChoice::ByHash(300);
     by_hash.to.routes_index = world.index();

@@ -36,6 +36,7 @@ fn a_repeated_batch_reports_its_losses_only_on_a_replica_that_has_not_yet() {
         world.apply(vec![batch.clone()]);
         world.housekeep(InboxMaintenance::Expire(1));
         assert_eq!(world.state.take_losses(), [], "the previous leader may have reported them");
+
         for expected in [&of_car(LossReason::QueueFull, 3)[..], &[]] {
             world.apply(vec![batch.clone()]);
             assert_eq!(world.state.take_losses(), expected);
@@ -70,6 +71,7 @@ fn a_suspension_is_reported_once_and_stays_visible_after_a_restart() {
         assert_eq!(world.state.take_losses(), expected);
     }
     assert_eq!(world.reloaded().offline_suspensions(), Some((1, client("car"))));
+
     world.housekeep(InboxMaintenance::Delete(client("car"), Epoch(1)));
     assert_eq!(world.state.offline_suspensions(), None);
 }

@@ -20,6 +20,7 @@ fn an_earlier_connection_cannot_append_after_a_newer_one() {
 fn a_will_is_queued_once_and_is_the_last_message_of_its_connection() {
     let mut world = World::default();
     world.subscriber("car", "t");
+
     let sensor = world.attach(connection("sensor", 1)).attachment;
     for _ in 0..2 {
         let taken = world.housekeep(from_feed(vec![under(1, "will")], &[], &[("sensor", 1)]));
@@ -27,6 +28,7 @@ fn a_will_is_queued_once_and_is_the_last_message_of_its_connection() {
     }
     assert_eq!(world.operate(Operation::Publish(under(1, "late"))), Outcome::Stale);
     assert_eq!(world.operate(accept(sensor, under(1, "late"))), Outcome::Stale);
+
     world.publish(under(2, "back"));
     assert_eq!(world.inbox("car"), "0:will 1:back");
 }
@@ -35,11 +37,14 @@ fn a_will_is_queued_once_and_is_the_last_message_of_its_connection() {
 fn a_received_packet_id_survives_owner_changes_until_pubrel() {
     let mut world = World::default();
     world.subscriber("car", "t");
+
     let first = world.attach(connection("sensor", 1)).attachment;
     world.operate(accept(first, under(1, "a")));
     world.fence();
+
     let AttachResult { attachment, awaiting_pubrel, .. } = world.attach(connection("sensor", 2));
     assert_eq!(world.operate(accept(attachment, under(2, "a"))), Outcome::Queued(EnqueueResult::default()));
+
     world.report(Progress { released: awaiting_pubrel, ..below(attachment, 0) });
     world.operate(accept(attachment, under(2, "b")));
     assert_eq!(world.inbox("car"), "0:a 1:b");
@@ -61,6 +66,7 @@ fn after_its_pubrec_a_message_is_never_read_again() {
     let mut world = World::default();
     let car = world.subscriber("car", "t");
     world.publish_times(4, under(1, "a"));
+
     let entry = world.index();
     world.report(Progress { received: vec![1], finished: vec![2], ..below(car, 1) });
     world.fence();
@@ -76,6 +82,7 @@ fn a_possibly_sent_qos_2_message_does_not_expire() {
         world.publish(expiring(publish("t", payload, qos), 2));
     }
     assert_eq!(world.state.next_expiry(), None);
+
     world.detach(car, 2, 10);
     world.now = world.state.next_expiry().unwrap();
     world.housekeep(InboxMaintenance::Expire(1));
@@ -98,9 +105,11 @@ fn retained_messages_fill_half_an_inbox_and_the_next_owner_resumes() {
     let car = world.attach(connection("car", 1)).attachment;
     world.subscribe(car, with_retained("#"));
     assert_eq!(world.operate(copy(car, &["a", "b", "c"])), Outcome::Copied(2));
+
     world.subscribe(car, subscription("#", AtLeastOnce));
     let AttachResult { attachment: car, subscriptions, .. } = world.attach(connection("car", 2));
     assert_eq!(subscriptions[0].retained, Some(RetainedOffset { partition: PartitionId(2), after: Some("b".into()) }));
+
     world.report(below(car, 1));
     assert_eq!(world.operate(copy(car, &["c"])), Outcome::Copied(1));
     assert_eq!(world.operate(copy(car, &["c"])), Outcome::Stale);
@@ -125,6 +134,7 @@ fn retained_copies_are_dropped_once_too_many_topics_are_superseded() {
     world.subscribe(car, with_retained("#"));
     world.housekeep(from_group(0, 1, (0..=65_536).map(|topic| retained(&topic.to_string(), "")).collect()));
     world.report(below(car, u64::MAX));
+
     let before = world.state.counts();
     assert_eq!(world.operate(copy(car, &["65536", "other"])), Outcome::Copied(2));
     assert_eq!(world.state.counts(), InboxStats { dropped_full: before.dropped_full + 2, ..before });

@@ -54,6 +54,7 @@ impl Session {
         if qos == AtMostOnce || !self.has_room(message) {
             return qos == AtMostOnce;
         }
+
         let mut subscription_ids: Vec<_> = by.iter().filter_map(|one| one.subscription_id).collect();
         subscription_ids.sort();
         self.queue.push(Item {
@@ -66,6 +67,7 @@ impl Session {
             expires_in_ms: message.properties.expiry_s.map(|seconds| now + u64::from(seconds) * 1000),
             relay: None,
         });
+
         self.next += 1;
         true
     }
@@ -102,6 +104,7 @@ impl Naive {
         if !resumed {
             self.end(&attach.client_id);
         }
+
         let session = self.sessions.entry(attach.client_id.clone()).or_default();
         session.detach(u64::MAX, 0);
         session.began = attach.session;
@@ -125,11 +128,13 @@ impl Naive {
             let by: Vec<_> = session.subscriptions.values().filter(matches).cloned().collect();
             self.dropped_full += u64::from(!session.deliver(message, &by, now));
         }
+
         let MemberChoice::ByHash(hash) = to.choice else { return };
         let members = self.sessions.iter_mut().filter(|(_, session)| {
             let is_member = session.subscriptions.get(JOBS).is_some_and(|one| one.qos != AtMostOnce);
             is_member && session.lives(now) && session.has_room(message)
         });
+
         let rank = |client_id: &ClientId| xxh3_64_with_seed(client_id.as_str().as_bytes(), hash);
         if let Some((_, member)) = members.max_by_key(|(client_id, member)| (member.node.is_some(), rank(client_id))) {
             member.deliver(message, &[member.subscriptions[JOBS].clone()], now);
@@ -159,6 +164,7 @@ impl Naive {
             0 => (all, true),
             connected => (connected, false),
         };
+
         (all > 0).then(|| Route { filter: filter.into(), count: count as u32, offline })
     }
 }

@@ -61,6 +61,7 @@ fn dropping_the_oldest_keeps_qos_2_messages_that_may_have_been_sent() {
     world.publish(publish("t", "sent", ExactlyOnce));
     world.detach(attachment, 1, 10);
     world.publish(expiring(job("shared", AtLeastOnce), 5));
+
     for payload in ["a", "b", "c"] {
         world.publish(publish("t", payload, ExactlyOnce));
     }
@@ -81,6 +82,7 @@ fn an_overflow_is_reported_again_after_expiry_has_emptied_the_queue() {
     let mut world = offline_with(QueuePolicy::DropNewest, "");
     let attachment = world.attach(connection("car", 2)).attachment;
     world.operate(Operation::Detach { progress: below(attachment, 1), sent_below: 1, expiry_s: 10 });
+
     for _ in 0..2 {
         world.publish_times(4, expiring(publish("t", "", AtLeastOnce), 1));
         assert_eq!(world.state.overflows(9).len(), 1);
@@ -95,9 +97,11 @@ fn an_overflow_is_reported_once_and_again_after_the_queue_was_empty() {
     let mut world = offline_with(QueuePolicy::DropNewest, "a b c d e");
     let reported = |world: &World| world.state.overflows(9).iter().map(|one| one.dropped).collect::<Vec<_>>();
     assert_eq!(reported(&world), [2]);
+
     world.housekeep(InboxMaintenance::DropsReported(vec![client("car")]));
     world.publish(publish("t", "f", AtLeastOnce));
     assert_eq!(reported(&world), []);
+
     let attachment = world.attach(connection("car", 2)).attachment;
     world.report(below(attachment, 3));
     world.detach(attachment, 3, 10);
@@ -110,6 +114,7 @@ fn a_limit_that_is_lowered_below_the_backlog_stops_only_the_long_queues() {
     let mut world = World::default().with_policy(QueuePolicy::DropNewest);
     let car = world.subscriber("car", "large");
     let _ = world.subscriber("reader", "t");
+
     world.detach(car, 0, 10);
     world.publish_times(10, publish("large", &"x".repeat(10_000), AtLeastOnce));
     world.housekeep(InboxMaintenance::SetLimits(InboxLimits { group_bytes: 20_000, ..InboxLimits::default() }));
@@ -134,6 +139,7 @@ fn no_message_gets_the_packet_identifier_of_one_that_stays_unacknowledged() {
     let attachment =
         world.attach(Attach { expects_import: true, session: Epoch(0), ..connection("car", 1) }).attachment;
     world.subscribe(attachment, subscription("t", ExactlyOnce));
+
     let import = Import {
         messages: vec![(0, Some(direct("old", 0)))],
         sent_below: 65_534,

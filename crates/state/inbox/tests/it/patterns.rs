@@ -45,16 +45,21 @@ fn a_pattern_replaces_its_filters_from_the_threshold_until_its_last_session_ends
     let mut world = group(true);
     let devices = fleet(&mut world, FOLD_THRESHOLD - 1);
     assert_eq!(routes(&world).len(), FOLD_THRESHOLD - 1);
+
     let last = device(&mut world, 99);
     assert_eq!(routes(&world), [pattern()]);
+
     let announced_at = world.index();
     for attachment in devices.into_iter().chain([device(&mut world, 100)]) {
         world.detach(attachment, 0, 0);
     }
+
     world.detach(last, 0, 10);
     assert_eq!(world.publish(publish("devices/d99/x", "a", AtLeastOnce)).inboxes, 1);
+
     let last = world.attach(connection("d99", 2)).attachment;
     assert_eq!(world.state.routes_changed_at(), announced_at);
+
     world.detach(last, 0, 1);
     world.now = ClusterTime(1000);
     world.housekeep(InboxMaintenance::Expire(10));
@@ -76,6 +81,7 @@ fn another_clients_subscription_to_a_folded_filter_has_its_own_route() {
 fn the_switches_apply_to_existing_subscriptions() {
     let mut world = group(false);
     fleet(&mut world, FOLD_THRESHOLD + 2);
+
     let unfolded = routes(&world);
     for off in [InboxMaintenance::SetPatternRoutes(false), InboxMaintenance::SetQueueQos0(true)] {
         world.housekeep(InboxMaintenance::SetPatternRoutes(true));
@@ -83,6 +89,7 @@ fn the_switches_apply_to_existing_subscriptions() {
         world.housekeep(off);
         assert_eq!(routes(&world), unfolded);
     }
+
     world.housekeep(InboxMaintenance::SetPatternRoutes(true));
     assert_eq!(routes(&world), unfolded);
     assert!(!world.state.snapshot().sections().unwrap().needs_format_8());
@@ -110,6 +117,7 @@ fn a_pattern_beyond_the_limit_is_announced_at_its_next_change_after_another_is_w
         removals.push(Operation::Unsubscribe(attachment, vec![format!("k0/{name}")]));
     }
     assert_eq!(routes(&world).len(), GROUP_PATTERNS_MAX + FOLD_THRESHOLD);
+
     world.operate_all(removals);
     world.subscriber("late", &format!("k{GROUP_PATTERNS_MAX}/late"));
     assert_eq!(routes(&world).len(), GROUP_PATTERNS_MAX);
@@ -120,15 +128,19 @@ fn a_subscription_waits_only_for_its_own_unconfirmed_routes() {
     let mut world = group(true);
     world.subscriber("first", "all/#");
     fleet(&mut world, FOLD_THRESHOLD);
+
     let announced_at = world.index();
     let car = world.attach(connection("d99", 1)).attachment;
     let request = |filters: &[&str]| {
         Operation::Subscribe(car, filters.iter().map(|filter| subscription(filter, AtLeastOnce)).collect())
     };
+
     world.subscriber("other", "unrelated");
     assert_eq!(world.operate(request(&["devices/d99/#", "all/#"])), Outcome::Subscribed(announced_at));
+
     confirm(&mut world);
     world.subscriber("third", "new");
+
     let latest = Outcome::Subscribed(world.index());
     assert_eq!(world.operate(request(&["devices/d99/#", "all/#"])), NO_WAIT);
     assert_eq!(world.operate(request(&["all/#", "new"])), latest);
@@ -142,6 +154,7 @@ fn routes_from_before_the_switch_and_routes_that_return_are_unconfirmed() {
     let first = world.index();
     world.housekeep(InboxMaintenance::SetPatternRoutes(true));
     assert_eq!(world.subscribe(car, subscription("t", AtLeastOnce)), Outcome::Subscribed(first));
+
     world.operate(Operation::Unsubscribe(car, vec!["t".into()]));
     let second = world.subscribe(car, subscription("t", AtLeastOnce));
     world.housekeep(InboxMaintenance::RoutesConfirmed(first));
@@ -152,10 +165,12 @@ fn routes_from_before_the_switch_and_routes_that_return_are_unconfirmed() {
 fn the_encoding_of_pattern_routes_is_stable() {
     let mut world = group(true);
     fleet(&mut world, FOLD_THRESHOLD);
+
     let steps = [InboxMaintenance::SetPatternRoutes(true), InboxMaintenance::RoutesConfirmed(LogIndex(30))];
     let steps = steps.map(Step::Maintenance);
     world.apply(steps.to_vec());
     assert!(steps.iter().all(Step::needs_format_8) && world.state.snapshot().sections().unwrap().needs_format_8());
+
     hold_in(8, "patterns-log", &steps.map(|step| ("step", step)));
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "patterns-snapshot", &[("one pattern", snapshot.clone())]), [snapshot]);
@@ -184,6 +199,7 @@ fn change(world: &mut World, devices: &mut [Attachment], kind: u8, number: usize
             {
                 devices[number] = attached.attachment;
             }
+
             world.subscribe(devices[number], subscription(&filter, AtLeastOnce))
         }
     };
@@ -202,6 +218,7 @@ fn routed_subscriptions(world: &World) -> BTreeSet<(usize, String)> {
             }
         }
     }
+
     all
 }
 
@@ -222,14 +239,17 @@ proptest! {
             let index = world.index();
             let before = routed_subscriptions(&world);
             change(&mut world, &mut devices, kind, number);
+
             let after = routed_subscriptions(&world);
             for route in world.state.route_changes(index, usize::MAX).unwrap().routes {
                 table.remove(&route.filter);
                 table.extend((route.count > 0).then_some(route.filter));
                 prop_assert!(before.intersection(&after).all(|one| is_routed(&table, one)));
             }
+
             prop_assert!(after.iter().all(|one| is_routed(&table, one)));
             prop_assert_eq!(&table, &BTreeSet::from_iter(routes(&world)));
+
             let routing = world.state.subscription_routing();
             prop_assert_eq!(routing, world.reloaded().subscription_routing());
             prop_assert_eq!(routing.folded + routing.broadcast, after.len() as u64);

@@ -139,13 +139,16 @@ fn a_move_holds_newer_records_until_it_is_released_and_keeps_its_bytes() {
         world.housekeep(InboxMaintenance::Spool(SpoolChange::Placement("out".into(), change).into()));
         world.state.spools().placement("out").unwrap().clone()
     };
+
     let pin = PlacementChange::Move { group, pinned: Some(group), revision: 1 };
     let first = apply(&mut world, pin);
     assert_eq!((first.read_limit(Some(group)), first.read_limit(None)), (None, Some(SpoolPosition::default())));
     assert!(change(&mut world, events(&[1])));
+
     let moved = apply(&mut world, PlacementChange::Move { group, pinned: None, revision: 2 });
     assert_eq!((moved.read_limit(None).unwrap().sequence, moved.overtaken_end()), (2, 0));
     assert_eq!(apply(&mut world, pin), moved, "a late command changes nothing");
+
     let released = apply(&mut world, PlacementChange::Release(2));
     assert_eq!((released.read_limit(None), released.overtaken_end()), (None, 2));
 

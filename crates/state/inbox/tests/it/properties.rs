@@ -32,6 +32,7 @@ enum Kind {
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
     use Kind::*;
+
     let kind = prop_oneof![
         3 => Just(Attach),
         2 => Just(Detach),
@@ -40,6 +41,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
         3 => Just(Report),
         6 => prop::sample::select(vec![Fence, Delete, Unsubscribe, Wait, Wait, Expire, Expire, Reassign, Snapshot]),
     ];
+
     prop::collection::vec((kind, 0..CLIENTS.len(), prop::array::uniform5(0..12_u32)), 1..120)
 }
 
@@ -65,6 +67,7 @@ impl Pair {
         let epoch = world.index().0;
         let filter = FILTERS[a as usize % FILTERS.len()];
         world.node = NodeId(u64::from(e % 2));
+
         match (kind, naive.sessions.get_mut(&client_id).filter(|session| session.node.is_some())) {
             (Kind::Attach, _) => {
                 let attach = Attach { session: Epoch((a == 0).into()), ..connection(CLIENTS[who], epoch) };
@@ -73,6 +76,7 @@ impl Pair {
                 let session = &naive.sessions[&client_id];
                 assert_eq!((found.resumed, found.sent_below, found.next), (resumed, session.sent, session.next));
                 assert!(found.subscriptions.iter().eq(session.subscriptions.values()));
+
                 attachments[who] = found.attachment;
             }
             (Kind::Detach, Some(session)) => {
@@ -111,10 +115,12 @@ impl Pair {
                     let message = Arc::make_mut(&mut one.message);
                     message.retain = c < 6;
                     message.properties.expiry_s = (d < 6).then_some(d);
+
                     if message.topic == "jobs" {
                         one.to.shared = vec![JOBS.into()];
                         one.to.choice = MemberChoice::ByHash(epoch);
                     }
+
                     one.publisher = Some((client_id.clone(), Epoch(epoch)));
                     naive.publish(&one);
                     Operation::Publish(one)
@@ -158,8 +164,10 @@ impl Pair {
                 max_messages: u32::MAX,
                 max_bytes: u32::MAX,
             };
+
             world.state.read(&ask, world.now).map(|page| page.next)
         };
+
         let ends = attachments.map(|attachment| end_of(&self.world, attachment));
         let knows_itself = matches!(event.0, Kind::Detach);
         self.act(event);
@@ -168,6 +176,7 @@ impl Pair {
                 assert_eq!(woken.contains(&attachment), end != end_of(&self.world, attachment) && !knows_itself);
             }
         }
+
         let changes = self.world.state.route_changes(before, 1).unwrap();
         self.routes.extend(changes.routes.into_iter().map(|route| (route.filter.clone(), route)));
         self.routes.retain(|_, route| route.count > 0);
@@ -195,6 +204,7 @@ impl Pair {
         let all = || naive.sessions.values().flat_map(|session| &session.queue).chain(&naive.orphans);
         let away: Vec<&Session> = naive.sessions.values().filter(|session| session.node.is_none()).collect();
         let sessions = naive.sessions.len() as u64;
+
         let messages = all().count() as u64;
         let needed_bytes: u64 = distinct(all()).values().sum();
         let counts = InboxStats {
@@ -207,6 +217,7 @@ impl Pair {
             dropped_expired: naive.dropped_expired,
         };
         assert_eq!(state.counts(), counts);
+
         let needed = state.needed_entries(LogIndex(0), usize::MAX);
         assert_eq!(needed.iter().map(|(_, bytes)| bytes).sum::<u64>(), needed_bytes);
         assert_eq!(needed.iter().flat_map(|(index, _)| state.needed_ordinals(*index)).count(), distinct(all()).len());
@@ -230,6 +241,7 @@ fn anything(world: &mut World, attachment: &mut Attachment, (kind, who, [a, b, c
     let messages = vec![(b.into(), None), (c.into(), Some(direct("i", c.into())))];
     let import = Import { messages, sent_below: a.into(), awaiting_pubrel: vec![], is_last: a < 5 };
     world.now = world.now.plus_ms(u64::from(c) * 77);
+
     let outcome = match kind {
         Kind::Attach => {
             let attach = Attach { expects_import: a < 6, session: Epoch(0), ..connection(name, epoch) };
@@ -268,6 +280,7 @@ fn anything(world: &mut World, attachment: &mut Attachment, (kind, who, [a, b, c
         Kind::Reassign => world.housekeep(InboxMaintenance::Reassign(JOBS.into())),
         Kind::Snapshot => world.housekeep(restore((a / 6).into(), name)),
     };
+
     if let Outcome::Attached(attached) = outcome {
         *attachment = attached.attachment;
     }
@@ -299,9 +312,11 @@ proptest! {
             }
             anything(&mut world, &mut attachments[event.1], event);
         }
+
         for name in CLIENTS {
             world.housekeep(InboxMaintenance::Delete(client(name), Epoch(u64::MAX)));
         }
+
         world.housekeep(InboxMaintenance::RemoveOrphans(u64::MAX));
         world.housekeep(InboxMaintenance::Unpark(JOBS.into(), u64::MAX));
         world.housekeep(InboxMaintenance::Relayed(InboxGroup(3), u64::MAX));

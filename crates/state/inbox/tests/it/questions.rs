@@ -8,16 +8,19 @@ fn a_page_is_bounded_and_returns_the_next_position() {
     let car = world.subscriber("car", "t");
     world.publish_times(5, publish("t", "a", AtLeastOnce));
     world.report(Progress { finished: vec![2, 4], ..below(car, 0) });
+
     for _connected_then_away in 0..2 {
         let read = |from, max_messages, max_bytes| {
             let ask = InboxReadRequest { reader: Reader::Client(client("car")), from, max_messages, max_bytes };
             let page = world.state.read(&ask, world.now).unwrap();
             (page.items.iter().map(|item| item.number).collect::<Vec<_>>(), page.next, page.has_more)
         };
+
         assert_eq!(read(0, 2, 1000), (vec![0, 1], 3, true));
         assert_eq!(read(0, 9, 1), (vec![0], 1, true));
         assert_eq!(read(2, 1, 1000), (vec![3], 5, false));
         assert_eq!(read(7, 1, 1000), (vec![], 7, false), "a replica that lags sends no reader back");
+
         world.fence();
     }
 }
@@ -29,6 +32,7 @@ fn a_follower_never_rewinds_and_sees_gaps_caused_by_a_snapshot() {
     world.publish(publish("t", "a", AtLeastOnce));
     world.state = world.reloaded();
     world.subscriber("van", "u");
+
     let state = &world.state;
     let through = LogIndex(99);
     assert_eq!(state.changes_after(world.node, through), ChangedAttachments { through, attachments: Some(vec![]) });
@@ -46,9 +50,11 @@ fn route_changes_come_in_whole_entries_while_they_are_kept() {
     };
     let outcomes = [3, 3, 4].map(|count| world.operate(many(count, "")));
     assert_eq!(outcomes, [2, 2, 4].map(|index| Outcome::Subscribed(LogIndex(index))));
+
     let changes = world.state.route_changes(LogIndex(0), 1).unwrap();
     assert_eq!((changes.through, changes.routes.len()), (LogIndex(2), 3));
     assert_eq!(world.state.routes("0", 2), changes.routes[1..]);
+
     world.operate(many(70, &"x".repeat(65_000)));
     assert_eq!(world.state.route_changes(LogIndex(4), 1), None);
 }
@@ -59,6 +65,7 @@ fn pages_of_sessions_are_bounded_in_number_and_bytes() {
     world.attach(connection("c", 1));
     world.attach(connection("a", 1));
     world.attach(Attach { identity: vec![0; 512 << 10], ..connection("b", 1) });
+
     let names = |after: Option<&str>, most| {
         let InboxQueryResponse::Sessions(page) =
             world.state.execute_query(&Query::Sessions(after.map(client), most), world.now)
@@ -77,6 +84,7 @@ fn queries_report_the_subscribers_of_a_filter_and_member_lag() {
     world.subscriber("one", JOBS);
     world.publish_times(2, job("a", AtLeastOnce));
     world.fence();
+
     let row = |filter: &str, members| {
         InboxQueryResponse::Filters(vec![FilterSubscribers {
             filter: filter.into(),
@@ -84,6 +92,7 @@ fn queries_report_the_subscribers_of_a_filter_and_member_lag() {
             members,
         }])
     };
+
     let member = Member { client_id: client("one"), node: world.node, connected: false, lag: 2 };
     assert_eq!(world.state.execute_query(&filters(JOBS, ""), world.now), row(JOBS, vec![member]));
     assert_eq!(world.state.execute_query(&filters("", JOBS), world.now), row("t", vec![]));
@@ -97,9 +106,11 @@ fn an_entry_has_readers_when_it_is_for_a_connection_or_for_another_group() {
     let van = world.subscriber("van", "u");
     world.publish(publish("t", "a", AtLeastOnce));
     assert!(world.state.has_readers_for_last_entry());
+
     world.detach(car, 0, 60);
     world.publish(publish("t", "b", AtLeastOnce));
     assert!(!world.state.has_readers_for_last_entry(), "its client is away");
+
     world.operate(accept(van, publish("t", "c", ExactlyOnce)));
     assert!(world.state.has_readers_for_last_entry());
 }

@@ -40,8 +40,10 @@ fn a_request_during_a_scan_adds_one_more_pass() {
         assert!(update(&mut world, None, action));
     }
     assert_eq!(pending(&world).unwrap().scan.unwrap().after, Some(client("m")));
+
     update(&mut world, None, scanned(Some("m"), None));
     assert_eq!(pending(&world).unwrap().scan.unwrap().after, None);
+
     update(&mut world, None, scanned(None, None));
     assert_eq!(pending(&world), None);
 }
@@ -54,6 +56,7 @@ fn a_full_list_rejects_an_operators_request_and_turns_others_into_a_scan() {
     assert!(!update(&mut world, None, ResyncAction::Request(vec![client("car")])));
     assert!(update(&mut world, Some(first_feed_change()), ResyncAction::Request(vec![client("car")])));
     assert!(!update(&mut world, Some(first_feed_change()), ResyncAction::Cancel), "the feed offset has moved");
+
     update(&mut world, None, ResyncAction::Exported(many));
     assert_eq!(pending(&world), Some(Resync { scan: Some(ResyncScan::default()), ..Resync::default() }));
 }
@@ -64,8 +67,10 @@ fn missing_heartbeats_are_an_outage_only_while_connections_are_recorded() {
     for (at_s, is_recording) in [(100, true), (109, true), (160, true), (162, false), (300, true)] {
         coverage.apply(CoverageChange::Heartbeat { at_ms: at_s * 1_000, is_recording });
     }
+
     let gaps: Vec<_> = coverage.gaps.iter().map(|gap| (gap.from_ms, gap.to_ms, gap.is_outage)).collect();
     assert_eq!(gaps, [(114_000, 160_000, true), (162_000, 300_000, false)]);
+
     for minute in 6..1_000 {
         coverage.apply(CoverageChange::Heartbeat { at_ms: minute * 60_000, is_recording: true });
     }

@@ -10,11 +10,13 @@ fn the_longest_queue_is_found() {
         world.subscriber(name, name);
         world.publish_times(messages, publish(name, "x", AtLeastOnce));
     }
+
     let search = SessionSearch { sort: SessionSort::QueuedMessages, ..SessionSearch::default() };
     let mut ranking = Ranking::new(Window::new(true, None, 1));
     let response = world.answer(Query::SearchSessions(Box::new((search, ranking.window().clone())), None));
     let InboxQueryResponse::FoundSessions(found, None) = response else { panic!("expected the last step") };
     ranking.merge(found);
+
     let page = ranking.into_page();
     assert_eq!((page.rows[0].client_id.as_str(), page.rows[0].queued_messages, page.total), ("b", 3, 3));
 }
@@ -25,6 +27,7 @@ fn long_filters_end_a_step_early_and_the_next_step_continues() {
     for number in 0..12 {
         world.subscriber(&format!("c{number}"), &"t".repeat(60_000));
     }
+
     let mut ranking = Ranking::new(Window::new(false, None, 100));
     let mut after = None::<rollcall_types::ClientId>;
     let mut steps = 0;
@@ -36,6 +39,7 @@ fn long_filters_end_a_step_early_and_the_next_step_continues() {
         after = resume;
         steps = steps + 1;
     }
+
     let page = ranking.into_page();
     assert_eq!((page.rows.len(), page.total, steps), (12, 12, 2));
 }

@@ -116,8 +116,10 @@ fn dead_letters_leave_the_sink_and_return_to_its_tail() {
     let mut world = with_records(&["a", "b"]);
     let fail = advance(&world, sink(), &["a"], &["dead a"]);
     change(&mut world, fail);
+
     let pending = |world: &World| [sink(), dead_letters()].map(|id| spool(world, &id).pending_records());
     assert_eq!(pending(&world), [1, 1]);
+
     let retry = advance(&world, dead_letters(), &["dead a"], &["a"]);
     change(&mut world, retry);
     assert_eq!(pending(&world), [2, 0]);
@@ -132,6 +134,7 @@ fn a_spool_is_removed_only_if_no_record_has_arrived_and_its_number_is_not_reused
     world.operate(exports(export("b", sink(), 1), 1, None));
     let current = remove(&world);
     assert!(!change(&mut world, outdated) && change(&mut world, current));
+
     world.operate(exports(export("c", sink(), 1), 1, None));
     assert_eq!([1, 2, 3].map(|number| world.state.spools().needed_from(number)), [u64::MAX, 0, 0]);
 }
@@ -150,10 +153,12 @@ fn a_history_is_searched_and_trimmed_by_time() {
     for minute in [0, 1, 20, 40] {
         world.operate(exports(export("ab", id.clone(), minute * MINUTE_MS), 1, None));
     }
+
     let between = |world: &World, from, to| world.state.spools().offsets_between(&id, from * MINUTE_MS, to * MINUTE_MS);
     assert_eq!([between(&world, 0, 1), between(&world, 15, 50), between(&world, 5, 6)], [0..20, 20..40, 0..0]);
     assert_eq!(world.state.spools().trim(&id, 40), None);
     assert_eq!(world.state.spools().trim(&id, 15).unwrap().to.offset, 30);
+
     let oldest = world.state.spools().trim(&id, 20).unwrap();
     assert!(change(&mut world, SpoolChange::Advance(oldest)));
     assert_eq!((between(&world, 0, 50), world.state.spools().earliest_ms(&id)), (20..40, Some(20 * MINUTE_MS)));
@@ -166,6 +171,7 @@ fn spool_commands_and_state_keep_their_bytes() {
     let spools = vec![SpoolId::MessageHistory, SpoolId::ConnectionHistory];
     let everywhere = Export { spools, dropped: vec![sink()], ..export("c", sink(), 1_700_000_000_123) };
     world.operate(exports(everywhere, 1, Some(accept(car, publish("t", "c", ExactlyOnce)))));
+
     let fail = advance(&world, sink(), &["a"], &["dead a"]);
     let report = |spool, health| SpoolChange::Report { spool, health, published: 3, dropped: 4 };
     let changes = [
@@ -210,6 +216,7 @@ fn a_deferred_record_counts_once_however_often_it_moves() {
     let defer = deferring(advance(&world, sink(), &texts[..5], &[]), 0, failing);
     assert_eq!(counts_after(defer, &mut world), [1, 0, 0, 5]);
     assert_eq!(SinkSpools::of(world.state.spools().all(), "out").oldest("out").0, retries());
+
     let compact = deferring(advance(&world, retries(), failing, &["b"]), 1, &["a"]);
     assert_eq!(counts_after(compact, &mut world), [2, 1, 1, 2]);
     assert_eq!(counts_after(advance(&world, retries(), &["a"], &["a"]), &mut world), [2, 2, 1, 1]);
@@ -223,12 +230,15 @@ fn deliveries_behind_a_pending_record_count_once() {
     let delivered = |number, total| SpoolChange::Delivered { sink: "out".into(), number, total };
     hold_in(8, "delivered", &[("change", delivered(1, 2))]);
     assert!(!change(&mut world, delivered(9, 3)));
+
     for total in [2, 2, 1] {
         assert!(change(&mut world, delivered(1, total)));
     }
+
     assert!(world.log.last().unwrap().steps[0].needs_format_8());
     assert_eq!(counts_after(advance(&world, sink(), &["a"], &["a"]), &mut world), [2, 1, 0, 1]);
     assert_eq!(counts_after(advance(&world, sink(), &["b"], &[]), &mut world), [2, 1, 0, 1]);
+
     // The target rejects a repeated record.
     assert_eq!(counts_after(advance(&world, sink(), &["c", "d"], &["c", "d"]), &mut world), [1, 3, 0, 0]);
 }
@@ -245,9 +255,11 @@ fn only_removed_records_can_be_deferred() {
 fn a_retry_spool_is_removed_with_its_sink() {
     let mut world = with_records(&["a"]);
     counts_after(deferring(advance(&world, sink(), &["a"], &[]), 0, &["a"]), &mut world);
+
     let keys = SpoolChange::Append { spool: SpoolId::RetryKeys("out".into()), records: vec![record("k")], dropped: 0 };
     hold_in(8, "retry-keys", &[("change", keys.clone())]);
     assert!(change(&mut world, keys));
+
     let tail = spool(&world, &sink()).tail;
     assert!(change(&mut world, SpoolChange::Remove { spool: sink(), tail }));
     assert!(world.state.spools().all().is_empty());
@@ -279,12 +291,15 @@ fn the_dead_letters_of_a_source_return_to_it_and_are_removed_with_it() {
     let dead = SpoolId::SourceDeadLetters("in".into());
     let append = SpoolChange::Append { spool: dead.clone(), records: vec![record("a"), record("b")], dropped: 3 };
     hold_in(8, "source-dead-letters", &[("change", append.clone())]);
+
     let mut world = world();
     assert!(change(&mut world, append));
+
     let retry = advance(&world, dead.clone(), &["a"], &["a"]);
     assert!(change(&mut world, retry));
     assert!(world.log.iter().rev().take(2).all(|entry| entry.steps[0].needs_format_8()));
     assert!(world.state.snapshot().sections().unwrap().needs_format_8());
+
     let queued = spool(&world, &source);
     let kept = spool(&world, &dead);
     assert_eq!((queued.pending_records(), queued.moved, kept.pending_records(), kept.dropped), (1, 0, 1, 3));
@@ -297,10 +312,12 @@ fn a_retry_that_makes_several_records_of_one_letter_applies_once() {
     let mut world = with_records(&["a"]);
     let failure = advance(&world, sink(), &["a"], &["a"]);
     assert!(change(&mut world, failure));
+
     let SpoolChange::Advance(moved) = advance(&world, dead_letters(), &["a"], &["1"]) else { unreachable!() };
     let retry = SpoolChange::AdvanceExpanded(moved, vec![record("2"), record("3")]);
     hold_in(8, "advance-expanded", &[("change", retry.clone())]);
     assert!(change(&mut world, retry.clone()) && !change(&mut world, retry));
+
     let spools = rollcall_inbox::SinkSpools::of(world.state.spools().all(), "out");
     assert_eq!((spools.accepted(), spools.pending(), spools.delivered(), spools.dead.pending_records()), (3, 3, 0, 0));
 }
@@ -311,6 +328,7 @@ fn a_sink_reports_dropped_and_deleted_records_but_not_delivered_ones_or_dead_let
     let mut world = with_records(&["a", "b", "c", "d", "e"]);
     world.operate(exports(Export { spools: vec![], dropped: vec![sink()], ..export("", sink(), 1) }, 1, None));
     assert_eq!(world.state.take_losses(), lost(LossReason::SpoolFull, 1));
+
     for (id, removed, moved, expected) in [
         (sink(), &["a", "b", "c"][..], &["b", "c"][..], vec![]),
         (dead_letters(), &["b"], &[], lost(LossReason::RecordsDeleted, 1)),
@@ -319,6 +337,7 @@ fn a_sink_reports_dropped_and_deleted_records_but_not_delivered_ones_or_dead_let
         assert!(change(&mut world, step));
         assert_eq!(world.state.take_losses(), expected);
     }
+
     let tail = spool(&world, &sink()).tail;
     assert!(change(&mut world, SpoolChange::Remove { spool: sink(), tail }));
     assert_eq!(world.state.take_losses(), lost(LossReason::RecordsDeleted, 3));

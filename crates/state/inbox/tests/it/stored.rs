@@ -39,6 +39,7 @@ fn history() -> World {
 
     let new = world.attach(Attach { expects_import: true, session: Epoch(0), ..connection("new", 4) }).attachment;
     world.subscribe(new, subscription("t", ExactlyOnce));
+
     let messages = vec![(4, None), (6, Some(direct("imported", 8)))];
     let import = Import { messages, sent_below: 5, awaiting_pubrel: vec![NonZeroU16::MAX], is_last: false };
     world.operate(Operation::Import(new, import.into()));
@@ -46,6 +47,7 @@ fn history() -> World {
     world.housekeep(from_feed(vec![publish("t", "will", AtLeastOnce)], &[("van", 5)], &[("sensor", 6)]));
     world.report(Progress { finished: vec![next], received: vec![next - 1], ..below(car, 1) });
     world.operate(Operation::Unsubscribe(gone, vec![JOBS.into()]));
+
     world.detach(gone, 1, 20);
     world.housekeep(InboxMaintenance::Revoke(client("gone"), Epoch(1), "t".into()));
     world.housekeep(InboxMaintenance::Delete(client("gone"), Epoch(1)));
@@ -74,6 +76,7 @@ fn the_stored_log_has_every_variant() {
             Step::Maintenance(one) => housekeeping.extend([encode(one)[0]]),
         }
     }
+
     for outcome in world.outcomes.iter().flatten() {
         match outcome {
             StepOutcome::Batch(all) => outcomes.extend(all.iter().map(|one| encode(one)[0])),
@@ -95,17 +98,20 @@ fn query_and_response_encoding_is_stable() {
     ];
     let asks = readers.map(|reader| InboxReadRequest { reader, from: 1, max_messages: 20, max_bytes: 3000 });
     hold_in(VERSION, "read", &asks.map(|ask| ("ask and page", (ask.clone(), state.read(&ask, now).unwrap()))));
+
     let queries = [
         Query::Session(client("car")),
         Query::Sessions(Some(client("new")), 2),
         filters("$", "#"),
         Query::FeedOffset(PartitionId(2)),
     ];
+
     hold_in(
         VERSION,
         "query",
         &queries.map(|query| ("query and answer", (query.clone(), state.execute_query(&query, now)))),
     );
+
     hold_in(VERSION, "changed", &[("changed", state.changes_after(node, LogIndex(10)))]);
     hold_in(VERSION, "route-changes", &[("routes", state.route_changes(LogIndex(0), 4).unwrap())]);
 }

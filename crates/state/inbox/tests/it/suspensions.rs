@@ -23,10 +23,13 @@ fn a_suspended_subscription_keeps_its_queue_and_matches_nothing_until_it_resumes
     world.publish(publish("t", "before", AtLeastOnce));
     world.operate(Operation::ChangeSuspensions(car, suspend("t")));
     assert_eq!(world.housekeep(offline(1, resume("t"))), Outcome::Stale, "the client is connected");
+
     world.detach(car, 0, 10);
     assert_eq!(world.housekeep(offline(2, resume("t"))), Outcome::Stale, "another connection");
+
     world.publish(publish("t", "during", AtLeastOnce));
     assert_eq!((world.state.routes("", 9), world.state.counts().offline_subscriptions), (vec![], 1));
+
     world.housekeep(offline(1, resume("t")));
     world.publish(publish("t", "after", AtLeastOnce));
     assert_eq!(world.inbox("car"), "0:before 1:after");
@@ -39,6 +42,7 @@ fn a_suspended_subscription_gets_no_retained_messages_and_a_new_subscribe_resume
     world.subscribe(car, with_retained("#"));
     world.operate(Operation::ChangeSuspensions(car, suspend("#")));
     assert_eq!(world.operate(copy(car, &["a"])), Outcome::Stale);
+
     world.subscribe(car, with_retained("#"));
     world.operate(copy(car, &["b"]));
     assert_eq!(world.inbox("car"), "0:b");
@@ -51,6 +55,7 @@ fn a_suspended_member_takes_no_messages_but_keeps_its_shared_subscription_alive(
     world.operate(Operation::ChangeSuspensions(car, suspend(JOBS)));
     world.publish_times(2, job("a", AtLeastOnce));
     assert_eq!([world.inbox("car"), world.inbox("van")], ["", "0:a 1:a"]);
+
     for (leaving, has_members) in [(van, true), (car, false)] {
         world.operate(Operation::Unsubscribe(leaving, vec![JOBS.into()]));
         assert_eq!(world.answer(Query::HasMembers(JOBS.into())), InboxQueryResponse::HasMembers(has_members));
@@ -64,13 +69,16 @@ fn the_stored_bytes_of_suspensions_do_not_change() {
     world.operate(Operation::ChangeSuspensions(car, resume("unknown")));
     world.detach(car, 0, 10);
     world.housekeep(offline(1, suspend(JOBS)));
+
     let outcome = world.operate(Operation::Attach(connection("car", 2).into()));
     assert!(matches!(&outcome, Outcome::AttachedWithSuspensions { suspended, .. } if suspended == &[JOBS]));
     assert_eq!(world.log.iter().filter(|entry| entry.steps[0].needs_format_8()).count(), 2);
     assert!(world.state.snapshot().sections().unwrap().needs_format_8());
+
     hold_in(8, "suspensions-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
     let queries = [Query::SuspendedFilters(client("car")), Query::HasMembers(JOBS.into())];
     hold_in(8, "suspensions-query", &queries.map(|query| ("query and response", (query.clone(), world.answer(query)))));
+
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "suspensions-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
 }
@@ -83,6 +91,7 @@ fn a_subscription_that_is_added_as_suspended_matches_nothing_until_it_resumes() 
     mark_suspended(&mut added, &["t".to_owned()]);
     world.operate_all(vec![Operation::Subscribe(car, added), Operation::Publish(publish("t", "denied", AtLeastOnce))]);
     assert!(world.log.last().unwrap().steps[0].needs_format_8());
+
     world.operate(Operation::ChangeSuspensions(car, resume("t")));
     world.publish(publish("t", "allowed", AtLeastOnce));
     assert_eq!(world.inbox("car"), "0:allowed");

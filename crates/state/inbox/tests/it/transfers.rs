@@ -29,6 +29,7 @@ fn relayed(source: &World) -> InboxMaintenance {
         id: 0,
         to: item.relay.unwrap().0,
     };
+
     from_group(from, until, items.into_iter().map(publish).collect())
 }
 
@@ -71,8 +72,10 @@ fn only_a_connected_member_with_a_short_queue_attracts_the_backlog_of_others() {
     let member = world.subscriber("one", JOBS);
     world.publish_times(2047, job("", AtLeastOnce));
     assert_eq!(capacity(&world).connected.messages, 1);
+
     world.publish(job("", AtLeastOnce));
     assert!(capacity(&world).connected.is_empty() && !capacity(&world).all.is_empty());
+
     world.detach(member, 0, 10);
     assert!(capacity(&world).all.is_empty());
 }
@@ -94,8 +97,10 @@ fn a_message_that_no_member_has_space_for_counts_as_the_loss_of_one() {
     let member = world.subscriber("one", JOBS);
     world.detach(member, 0, 10);
     world.publish(job("old", AtLeastOnce));
+
     let mut new = job("new", AtLeastOnce);
     assert_eq!(world.publish(new.clone()).unserved.len(), 1);
+
     new.to.choice = MemberChoice::Overflow;
     world.publish(new);
     assert_eq!(world.inbox("one"), "1:new");
@@ -106,15 +111,18 @@ fn a_message_that_no_member_has_space_for_counts_as_the_loss_of_one() {
 fn format_7_keeps_its_bytes_and_takes_over_the_orphans_of_format_6() {
     let mut world = World::limited(1, 1 << 20, 1 << 20);
     world.housekeep(from_group(0, 1, ["a", "b", "c", "d"].map(|payload| job(payload, AtLeastOnce)).into()));
+
     let mut world = world.with_policy(QueuePolicy::DropOldest);
     world.housekeep(InboxMaintenance::Unpark(JOBS.into(), 1));
     world.housekeep(transfer(1, true));
     assert_eq!([world.text(Reader::Orphans), world.text(Reader::Parked(JOBS.into()))], ["", "2:c 3:d"]);
+
     for name in ["reported", "due"] {
         let member = world.subscriber(name, "t");
         world.report(below(member, 0));
         world.detach(member, 0, 10);
     }
+
     let mut overflow = publish("t", "e", AtLeastOnce);
     overflow.to.choice = MemberChoice::Overflow;
     world.publish_times(2, overflow);

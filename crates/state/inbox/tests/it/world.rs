@@ -56,6 +56,7 @@ impl World {
         let outcomes = self.state.apply(index, &command);
         assert_eq!(other.apply(index, &command), outcomes);
         assert!(stored_bytes(&other) == stored_bytes(&self.state), "the snapshots differ");
+
         let indexes = |state: &InboxState| {
             let routes = (state.routes("", usize::MAX), state.execute_query(&filters("", ""), self.now));
             (
@@ -68,6 +69,7 @@ impl World {
             )
         };
         assert_eq!(indexes(&other), indexes(&self.state));
+
         self.log.push(command);
         self.outcomes.push(outcomes.clone());
         outcomes
@@ -275,11 +277,13 @@ pub(crate) fn restore(number: u64, name: &str) -> InboxMaintenance {
         subscription_ids: vec![NonZeroU32::MIN],
         shared: None,
     };
+
     let node = NodeId(4);
     let expires_in_ms = 5000;
     let subscriptions = vec![subscription("t", AtLeastOnce)];
     let sessions =
         vec![RestoredSession { client_id, username, identity, epoch, node, expiry_s, expires_in_ms, subscriptions }];
+
     InboxMaintenance::Restore(
         Restore { number, sessions, messages: vec![(direct("saved", 0).message, vec![to])] }.into(),
     )

@@ -57,6 +57,7 @@ impl Group {
         let mut rest = operations.peekable();
         while rest.peek().is_some() {
             self.index += 1;
+
             let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
             let operations = rest.by_ref().take(OPERATIONS_OF_A_BATCH).collect();
             let steps = vec![Step::Batch(Batch { owner, number: OperationNumber(self.index), operations })];
@@ -81,6 +82,7 @@ impl Group {
                 retain: false,
                 properties: MessageProperties::default(),
             };
+
             let publisher = Some((ClientId::new(&format!("sensor-{}", n % 1000)).unwrap(), Epoch(1)));
             let to = Recipients { plain: true, ..Recipients::default() };
             Operation::Publish(Publish { message: Arc::new(message), publisher, id: 0, to })
@@ -91,6 +93,7 @@ impl Group {
 fn attach(n: u64, epoch: u64) -> Operation {
     let client_id = ClientId::new(&format!("car-{n}")).unwrap();
     let username = "fleet".into();
+
     let epoch = Epoch(epoch);
     let session = Epoch(1);
     let identity = vec![0; 8];
@@ -110,6 +113,7 @@ fn subscribe(n: u64, topics: u64) -> Operation {
         subscription_id: None,
         retained: None,
     };
+
     Operation::Subscribe(Attachment(n), vec![one])
 }
 
@@ -125,16 +129,20 @@ fn away(topics: u64, traffic: Traffic, bytes_max: u64) -> Group {
     let before = resident_bytes();
     let mut group = Group::new();
     group.operate((1..=SESSIONS).flat_map(|n| [attach(n, 1), detach(n)]));
+
     let attached = resident_bytes();
     group.operate((1..=SESSIONS).flat_map(|n| [attach(n, 2), subscribe(SESSIONS + n, topics), detach(SESSIONS + n)]));
+
     let subscriptions = resident_bytes() - attached;
     let to_come_and_go = std::mem::take(&mut group.busy) / (2 * SESSIONS) as u32;
     (0..MESSAGES).for_each(|round| group.publish(topics, round, traffic));
+
     let bytes = (resident_bytes() - before - subscriptions) / SESSIONS;
     println!("{topics} topics: {bytes} bytes a session, and {} its subscription", subscriptions / SESSIONS);
     println!("{to_come_and_go:?} to come and go, {:?} to append", group.busy / (SESSIONS * MESSAGES) as u32);
     assert_eq!(group.state.counts().messages, SESSIONS * MESSAGES);
     assert!(bytes <= bytes_max, "{bytes} bytes a session");
+
     group
 }
 
@@ -144,10 +152,12 @@ fn print_snapshot(state: &InboxState) {
     let taken = began.elapsed();
     let bytes = encode(&snapshot);
     let written = began.elapsed() - taken;
+
     let began = Instant::now();
     let read = decode::<InboxState>(&bytes);
     let loaded = began.elapsed();
     assert_eq!(read.counts(), state.counts());
+
     let bytes = bytes.len() as u64 / SESSIONS;
     println!("snapshot: {bytes} bytes a session, taken in {taken:?}, written in {written:?}, loaded in {loaded:?}");
 }
@@ -157,10 +167,12 @@ fn print_time(fan_out: u64) {
     let mut group = Group::new();
     let topics = 1000 / fan_out;
     group.operate((1..=1000).flat_map(|n| [attach(n, 1), subscribe(n, topics)]));
+
     let mut best = Duration::MAX;
     for round in 0..MESSAGES {
         let after = LogIndex(group.index);
         group.publish(topics, round, steady);
+
         let began = Instant::now();
         for attachment in group.state.changes_after(NodeId(1), after).attachments.unwrap() {
             let ask = InboxReadRequest {
@@ -171,12 +183,14 @@ fn print_time(fan_out: u64) {
             };
             assert_eq!(group.state.read(&ask, ClusterTime(0)).unwrap().items.len(), 1);
         }
+
         group.busy += began.elapsed();
         if round % 10 == 9 {
             group.operate([Operation::Progress((1..=1000).map(|n| line(n, round + 1)).collect())].into_iter());
             best = best.min(std::mem::take(&mut group.busy));
         }
     }
+
     println!("to {fan_out}: {:?} a message at best", best / (10 * topics as u32));
 }
 
@@ -185,6 +199,7 @@ fn an_offline_session_with_100_messages_costs_at_most_600_bytes() {
     if !rollcall_test_platforms::linux_provides("/proc") {
         return;
     }
+
     // All are kept, or one would use the memory of the one before.
     let groups = [
         away(1, steady, BYTES_A_SESSION_MAX),

@@ -40,9 +40,11 @@ pub fn check_incremental(watch: &mut InvariantCheckpoint, state: &PartitionState
     ensure_invariant("epochs_only_grow", forward, || {
         "the epoch counter, the cluster time or the applied index decreased".to_owned()
     })?;
+
     let Ok(changes) = state.feed().iter_after(before.position) else { return Ok(()) };
     let mut claims = 0_u64;
     let mut endings = 0_u64;
+
     let mut previous = before.position;
     let mut holding: BTreeMap<&ClientId, &FeedEntry> = BTreeMap::new();
     for entry in changes {
@@ -50,6 +52,7 @@ pub fn check_incremental(watch: &mut InvariantCheckpoint, state: &PartitionState
             format!("feed entry {} is out of order after {previous:?}", entry.position)
         })?;
         previous = Some(entry.position);
+
         let id = &entry.client_id;
         let at = entry.position;
         match entry.transition {
@@ -71,8 +74,10 @@ pub fn check_incremental(watch: &mut InvariantCheckpoint, state: &PartitionState
             // An alert has no epoch and changes no record.
             Transition::Alert(_) => continue,
         }
+
         check_against_record(entry, state)?;
     }
+
     for (id, held) in holding {
         let record = state.record(id.as_str());
         let agrees = record.is_some_and(|r| r.online() && r.epoch == held.epoch && r.owner == held.owner);
@@ -80,9 +85,11 @@ pub fn check_incremental(watch: &mut InvariantCheckpoint, state: &PartitionState
             format!("the feed shows {id} as claimed by {}, but the record does not", held.owner)
         })?;
     }
+
     ensure_invariant("epochs_only_grow", before.last_epoch.0.checked_add(claims) == Some(state.last_epoch.0), || {
         format!("{claims} claims moved the epoch counter from {} to {}", before.last_epoch, state.last_epoch)
     })?;
+
     let expected = before.online.checked_add(claims).and_then(|online| online.checked_sub(endings));
     ensure_invariant("counts_agree", expected == Some(state.online), || {
         format!(
@@ -96,6 +103,7 @@ pub fn check_incremental(watch: &mut InvariantCheckpoint, state: &PartitionState
 fn check_against_record(entry: &FeedEntry, state: &PartitionState) -> Result<(), Violation> {
     let id = &entry.client_id;
     let at = entry.position;
+
     // A missing client record was either deleted after a disconnect or lost through a bug. The separate check of the
     // counters detects a lost record.
     let Some(record) = state.record(id.as_str()) else { return Ok(()) };
@@ -105,6 +113,7 @@ fn check_against_record(entry: &FeedEntry, state: &PartitionState) -> Result<(),
     ensure_invariant("fenced_owner_is_never_online", !record.online() || !state.is_fenced(record.owner), || {
         format!("{id} is online on fenced incarnation {}", record.owner)
     })?;
+
     if entry.epoch == record.epoch {
         let ended = !record.online();
         match entry.transition {
@@ -121,5 +130,6 @@ fn check_against_record(entry: &FeedEntry, state: &PartitionState) -> Result<(),
             }
         }
     }
+
     Ok(())
 }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// before the client's next connection begins.
 pub fn one_owner_per_client(state: &PartitionState) -> Result<(), Violation> {
     const NAME: &str = "one_owner_per_client";
+
     let mut holding: BTreeMap<&ClientId, &FeedEntry> = BTreeMap::new();
     for entry in &state.feed().entries {
         let id = &entry.client_id;
@@ -31,6 +32,7 @@ pub fn one_owner_per_client(state: &PartitionState) -> Result<(), Violation> {
             Transition::WillDue(_) | Transition::WillReissued(_) | Transition::Alert(_) => {}
         }
     }
+
     for (id, held) in holding {
         let record = state.record(id.as_str());
         let agrees = record.is_some_and(|r| r.online() && r.epoch == held.epoch && r.owner == held.owner);
@@ -38,6 +40,7 @@ pub fn one_owner_per_client(state: &PartitionState) -> Result<(), Violation> {
             format!("the feed shows {id} as claimed by {}, but the record does not", held.owner)
         })?;
     }
+
     Ok(())
 }
 
@@ -45,6 +48,7 @@ pub fn one_owner_per_client(state: &PartitionState) -> Result<(), Violation> {
 /// still scheduled.
 pub fn will_fires_once(state: &PartitionState) -> Result<(), Violation> {
     const NAME: &str = "will_fires_once";
+
     let mut fired = BTreeSet::new();
     let mut holding = BTreeSet::new();
     for entry in &state.feed().entries {
@@ -57,6 +61,7 @@ pub fn will_fires_once(state: &PartitionState) -> Result<(), Violation> {
                 ensure_invariant(NAME, first, || {
                     format!("the will of epoch {} fires again at {}", entry.epoch, entry.position)
                 })?;
+
                 let ended = !holding.contains(&entry.epoch);
                 ensure_invariant(NAME, ended, || {
                     format!("the will of epoch {} fires before its connection ends", entry.epoch)
@@ -64,16 +69,19 @@ pub fn will_fires_once(state: &PartitionState) -> Result<(), Violation> {
             }
         }
     }
+
     for ((due, epoch), waiting) in &state.wills.by_due {
         let record = state.record(waiting.client_id.as_str());
         let owed = record.is_some_and(|r| r.epoch == *epoch && r.will_due() == Some(*due));
         ensure_invariant(NAME, owed, || {
             format!("the will of epoch {epoch} is scheduled, but its record has no pending will")
         })?;
+
         ensure_invariant(NAME, !fired.contains(epoch), || {
             format!("the will of epoch {epoch} is still scheduled although it has fired")
         })?;
     }
+
     let owing = state.records.values().filter(|record| record.will_due().is_some()).count();
     let waiting = state.wills.by_due.len();
     ensure_invariant(NAME, owing == waiting, || {
@@ -85,14 +93,17 @@ pub fn will_fires_once(state: &PartitionState) -> Result<(), Violation> {
 /// record.
 pub fn feed_follows_the_log(state: &PartitionState) -> Result<(), Violation> {
     const NAME: &str = "feed_follows_the_log";
+
     let feed = state.feed();
     ensure_invariant(NAME, u32::try_from(feed.entries.len()).is_ok_and(|kept| kept <= feed.entries_max), || {
         format!("the feed has {} entries, but the limit is {}", feed.entries.len(), feed.entries_max)
     })?;
+
     let too_old = feed.entries.front().filter(|oldest| state.time().since(oldest.at) > feed.age_ms_max);
     ensure_invariant(NAME, too_old.is_none(), || {
         format!("{too_old:?} exceeds the age limit but is still in the feed")
     })?;
+
     let mut before = feed.last_dropped;
     let mut at = None;
     let mut last_of: BTreeMap<&ClientId, &FeedEntry> = BTreeMap::new();
@@ -101,12 +112,14 @@ pub fn feed_follows_the_log(state: &PartitionState) -> Result<(), Violation> {
         ensure_invariant(NAME, is_next_position(before, position), || {
             format!("feed entry {position} does not directly follow {before:?}")
         })?;
+
         ensure_invariant(NAME, position.index <= state.applied_index(), || {
             format!("feed entry {position} is ahead of the applied index")
         })?;
         ensure_invariant(NAME, at <= Some(entry.at) && entry.at <= state.time(), || {
             format!("the time of feed entry {position} is out of order")
         })?;
+
         if !matches!(entry.transition, Transition::WillReissued(_) | Transition::Alert(_))
             && let Some(earlier) = last_of.insert(&entry.client_id, entry)
         {
@@ -115,9 +128,11 @@ pub fn feed_follows_the_log(state: &PartitionState) -> Result<(), Violation> {
                 format!("feed entry {position} has a lower epoch than an earlier entry for the same client")
             })?;
         }
+
         before = Some(position);
         at = Some(entry.at);
     }
+
     ensure_invariant(NAME, before == feed.last, || format!("the last entry is {before:?}, not {:?}", feed.last))?;
     for (client_id, entry) in last_of {
         let agrees = state.record(client_id.as_str()).map_or_else(
@@ -128,6 +143,7 @@ pub fn feed_follows_the_log(state: &PartitionState) -> Result<(), Violation> {
             format!("the record of {client_id} differs from the entry at {}", entry.position)
         })?;
     }
+
     Ok(())
 }
 

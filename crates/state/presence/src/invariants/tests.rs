@@ -20,6 +20,7 @@ fn claim(id: &str) -> Operation {
         retain: false,
         properties: MessageProperties::default(),
     };
+
     Operation::Claim(Box::new(ClaimDetails {
         client_id: ClientId::new(id).unwrap(),
         username: String::new(),
@@ -42,6 +43,7 @@ fn sound() -> PartitionState {
         epoch: Epoch(epoch),
         reason: DisconnectReason::ConnectionLost,
     };
+
     let first = vec![claim("a"), claim("b"), claim("waiting"), claim("fired"), end("fired", 4)];
     step(&mut state, first, 1000);
     step(&mut state, vec![end("waiting", 3)], 6000);
@@ -95,6 +97,7 @@ fn an_epoch_used_twice_or_ahead_of_the_counter_is_noticed() {
 fn an_online_claim_of_a_fenced_owner_is_noticed() {
     let fence = |state: &mut PartitionState| _ = state.fences.insert(NodeId(1), Incarnation(1));
     assert_eq!(broken(fence), "fenced_owner_is_never_online");
+
     let elsewhere = |state: &mut PartitionState| {
         let dead = Owner { node: NodeId(2), incarnation: Incarnation(1) };
         state.fences.insert(NodeId(2), Incarnation(1));
@@ -112,6 +115,7 @@ fn a_will_that_fires_twice_or_is_lost_is_noticed() {
     };
     assert_eq!(broken(again), "will_fires_once");
     assert_eq!(broken(|state| state.wills.by_due.clear()), "will_fires_once");
+
     let early = |state: &mut PartitionState| {
         let due = entry(state, 6).transition.clone();
         assert!(matches!(due, Transition::WillDue(_)));
@@ -128,6 +132,7 @@ fn a_feed_out_of_step_with_the_log_is_noticed() {
     assert_eq!(broken(|state| state.timeline.feed.age_ms_max = 4_999), "feed_follows_the_log");
     assert_eq!(broken(|state| state.timeline.applied = LogIndex(1)), "feed_follows_the_log");
     assert_eq!(broken(|state| state.timeline.feed.last = None), "feed_follows_the_log");
+
     let missing_from_feed = |state: &mut PartitionState| {
         let (records, mut endings) = state.split_for_disconnect();
         let record = records.get_mut("a").unwrap();
@@ -137,9 +142,11 @@ fn a_feed_out_of_step_with_the_log_is_noticed() {
             DisconnectReason::Normal,
             crate::transitions::disconnect::Successor::None,
         );
+
         state.timeline.feed.entries.pop_back();
         state.timeline.feed.last = state.timeline.feed.entries.back().map(|entry| entry.position);
     };
+
     // Also the one who reads the feed believes in an owner that is none.
     assert_eq!(broken(missing_from_feed), "one_owner_per_client");
 }
@@ -158,6 +165,7 @@ fn a_state_regression_is_detected() {
         spoil(&mut before);
         epochs_only_grow_between(&before, &after).unwrap_err().name
     };
+
     let spoils: [fn(&mut PartitionState); 7] = [
         |before| before.last_epoch = Epoch(9),
         |before| before.timeline.time = ClusterTime(7000),
@@ -170,9 +178,11 @@ fn a_state_regression_is_detected() {
             before.records.insert(ClientId::new("lost").unwrap(), record);
         },
     ];
+
     for spoil in spoils {
         assert_eq!(back(spoil), "epochs_only_grow");
     }
+
     let revived = |before: &mut PartitionState| {
         let (records, mut endings) = before.split_for_disconnect();
         let record = records.get_mut("a").unwrap();
@@ -194,31 +204,39 @@ fn the_incremental_check_reports_a_new_violation_once() {
         step(&mut state, vec![claim("a"), claim("new")], 7000);
         check_incremental(&mut watch.clone(), &state).unwrap();
         spoil(&mut state);
+
         let violation = check_incremental(&mut watch, &state).unwrap_err();
         assert_eq!(check_incremental(&mut watch, &state), Ok(()));
+
         violation.name
     };
+
     assert_eq!(broken(|state| state.online += 1), "counts_agree");
     assert_eq!(broken(|state| state.last_epoch = Epoch(99)), "epochs_only_grow");
     assert_eq!(broken(|state| state.timeline.time = ClusterTime(0)), "epochs_only_grow");
     assert_eq!(broken(|state| state.records.get_mut("a").unwrap().epoch = Epoch(0)), "epochs_only_grow");
+
     let fence: fn(&mut PartitionState) = |state| _ = state.fences.insert(NodeId(1), Incarnation(1));
     assert_eq!(broken(fence), "fenced_owner_is_never_online");
+
     let moved: fn(&mut PartitionState) = |state| {
         let last = state.timeline.feed.entries.len() - 1;
         entry(state, last).position = rollcall_types::FeedPosition { index: LogIndex(4), ordinal: 0 };
     };
     assert_eq!(broken(moved), "feed_follows_the_log");
+
     let twice: fn(&mut PartitionState) = |state| {
         let last = state.timeline.feed.entries.len() - 1;
         entry(state, last).client_id = ClientId::new("a").unwrap();
     };
     assert_eq!(broken(twice), "one_owner_per_client");
+
     let elsewhere: fn(&mut PartitionState) = |state| {
         let other = Owner { node: NodeId(2), incarnation: Incarnation(1) };
         state.records.get_mut("new").unwrap().owner = other;
     };
     assert_eq!(broken(elsewhere), "one_owner_per_client");
+
     let early: fn(&mut PartitionState) = |state| {
         let Operation::Claim(details) = claim("waiting") else { unreachable!() };
         let due = Transition::WillDue(Box::new(details.will.unwrap()));

@@ -24,6 +24,7 @@ impl PartitionState {
         let mut prev_epoch = None;
         let mut last_disconnect = None;
         let mut resumed_session = None;
+
         if let Some(record) = records.get_mut(details.client_id.as_str()) {
             let is_bound_to_user = details.bind_account && (record.online() || guards_offline_session);
             if is_bound_to_user && record.holder(now).is_some_and(|holder| holder != details.username) {

@@ -49,6 +49,7 @@ impl PartitionState {
                 MaintenanceStep::AdoptInbox(inbox) => self.adopt_inbox(*inbox),
             }
         }
+
         command.batches.into_iter().map(|batch| self.apply_batch(batch)).collect()
     }
 
@@ -59,6 +60,7 @@ impl PartitionState {
         if self.is_fenced(owner) {
             return operations.iter().map(|_| Outcome::Refused(Refusal::Fenced)).collect();
         }
+
         let mut number = first;
         let mut outcomes = Vec::with_capacity(operations.len());
         for operation in operations {
@@ -72,9 +74,11 @@ impl PartitionState {
             } else {
                 Outcome::Refused(Refusal::Gap { expected })
             };
+
             outcomes.push(outcome);
             number = OperationNumber(number.0.saturating_add(1));
         }
+
         outcomes
     }
 
@@ -187,11 +191,14 @@ impl PartitionState {
         if self.fences.get(&node).is_some_and(|fenced| *fenced >= up_to) {
             return;
         }
+
         self.fences.insert(node, up_to);
+
         // Every operation of a fenced incarnation is rejected, so its sequence numbers are no longer needed.
         self.numbers.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
         self.watches.by_watcher.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
         self.takeover_wills.fence(|owner| owner.node == node && owner.incarnation <= up_to);
+
         let (records, mut endings) = self.split_for_disconnect();
         records.for_each_mut(|client_id, record| {
             if record.online() && record.owner.node == node && record.owner.incarnation <= up_to {
@@ -224,6 +231,7 @@ impl PartitionState {
             online: &mut self.online,
             revoked_claims: &mut self.ended_by_others,
         };
+
         (&mut self.records, endings)
     }
 }

@@ -41,6 +41,7 @@ impl RestoredInbox {
             protocol: Protocol::V5,
             clean_start: false,
         };
+
         let owner = Owner { node: self.node, incarnation: Incarnation(0) };
         let presence = Presence::Offline { at, reason: DisconnectReason::NodeLost, will_due: None };
         Record { epoch: self.epoch, owner, facts: details.into(), presence, session: Epoch(0) }
@@ -58,13 +59,16 @@ impl PartitionState {
         if known.as_ref().is_some_and(|known| known.online() || known.epoch > inbox.epoch) {
             return;
         }
+
         let will = known.as_ref().and_then(|known| self.wills.take(known.will_due()?, known.epoch));
         let known = known.filter(|known| known.username() == inbox.username);
         let mut record = known.unwrap_or_else(|| inbox.new_record(left_at));
         record.epoch = inbox.epoch;
+
         if record.session_expiry_s() != inbox.expiry_s {
             record.change_session_expiry(inbox.expiry_s);
         }
+
         if let Presence::Offline { at, .. } = &mut record.presence
             && !never_expires
         {
@@ -73,9 +77,11 @@ impl PartitionState {
             }
             self.forgetting.record_offline(*at);
         }
+
         if let Some((due, will)) = record.will_due().zip(will) {
             self.wills.schedule(due, record.epoch, will);
         }
+
         self.records.insert(inbox.client_id, record);
     }
 
@@ -88,19 +94,24 @@ impl PartitionState {
         for node in nodes {
             self.fence(node, Incarnation(u64::MAX));
         }
+
         let PartitionState { last_epoch, records, mut wills, takeover_wills, .. } = self;
         let clients = records.into_entries().map(move |(client_id, mut record)| {
             let waiting = record.will_due().and_then(|due| wills.take(due, record.epoch));
+
             // A record has one scheduled will, so the client's latest will stands for the earlier ones.
             let unconfirmed = takeover_wills.kept_of(&client_id).next_back().map(|(_, kept)| kept.will.clone());
             let will = waiting.map(|waiting| waiting.will).or(unconfirmed);
             record.session = Epoch(0);
+
             if let Presence::Offline { at, will_due, .. } = &mut record.presence {
                 *at = at.shifted(shift_ms);
                 *will_due = will_due.map(|due| due.shifted(shift_ms)).or(will.is_some().then_some(*at));
             }
+
             RestoredClient { client_id, record, will }
         });
+
         (last_epoch, clients)
     }
 
@@ -115,24 +126,29 @@ impl PartitionState {
     pub fn restore(&mut self, last_epoch: Epoch, clients: Vec<RestoredClient>) {
         let ahead = Epoch(last_epoch.0.saturating_add(RESTORED_EPOCHS_SKIPPED));
         self.last_epoch = self.last_epoch.max(ahead);
+
         for RestoredClient { client_id, mut record, will } in clients {
             let epoch = record.epoch;
             let owner = record.owner;
             let Presence::Offline { at, will_due, .. } = &mut record.presence else { continue };
             let at = *at;
+
             if let Some(due) = self.records.get(client_id.as_str()).and_then(|before| before.will_due()) {
                 let _ = self.wills.take(due, epoch);
             }
+
             match (*will_due, will) {
                 (Some(due), Some(will)) => {
                     self.wills.schedule(due, epoch, ScheduledWill { client_id: client_id.clone(), owner, will });
                 }
                 _ => *will_due = None,
             }
+
             self.last_epoch = self.last_epoch.max(epoch);
             if record.can_expire() {
                 self.forgetting.record_offline(at);
             }
+
             self.records.insert(client_id, record);
         }
     }

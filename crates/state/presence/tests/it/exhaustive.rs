@@ -85,11 +85,13 @@ impl Model for SmallWorld {
                 actions.extend(moment.releasable(by));
             }
         }
+
         let fenced = (1..=self.nodes).filter(|node| state.fenced_up_to(NodeId(*node)).is_some()).count();
         if fenced < self.fences_max {
             let living = (1..=self.nodes).map(NodeId).filter(|node| state.fenced_up_to(*node).is_none());
             actions.extend(living.map(Action::Fence));
         }
+
         match state.next_will_due() {
             Some(due) if due <= state.time() => actions.push(Action::FireWill),
             Some(_) => actions.push(Action::Wait),
@@ -109,12 +111,14 @@ impl Model for SmallWorld {
             Action::FireWill => _ = next.apply(now, Vec::new(), vec![MaintenanceStep::FireWills { limit: 1 }]),
             Action::Wait => _ = next.apply(now.plus_ms(u64::from(WILL_DELAY_S) * 1000), Vec::new(), Vec::new()),
         }
+
         (next != *last).then_some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         use DisconnectReason as R;
         use invariants as i;
+
         vec![
             Property::always("one_owner_per_client", |_, m: &Moment| i::one_owner_per_client(&m.state).is_ok()),
             Property::always("epochs_only_grow", |_, m: &Moment| i::epochs_only_grow(&m.state).is_ok()),
@@ -153,6 +157,7 @@ impl Moment {
             let known = self.delivered.get(&by).is_some_and(|all| all.contains(&release_of(id, entry.epoch)));
             (!known).then_some(Action::Release(by, id, entry.epoch))
         });
+
         releases.collect()
     }
 
@@ -161,6 +166,7 @@ impl Moment {
         let before = self.state.clone();
         let delivered = self.delivered.entry(by).or_default();
         delivered.push(operation.clone());
+
         let number = OperationNumber(u64::try_from(delivered.len()).unwrap());
         let batch = Batch { owner: by, first: number, operations: vec![operation.clone()] };
         let outcomes = self.apply(before.time(), vec![batch], Vec::new());
@@ -170,9 +176,11 @@ impl Moment {
             self.delivered.get_mut(&by).map(Vec::pop);
             self.delivered.retain(|_, operations| !operations.is_empty());
         }
+
         if self.wrong.is_none() && !is_true(&outcomes[0][0], by, &operation, &before, &self.state) {
             self.wrong = Some(format!("{:?} is not true for {operation:?}", outcomes[0][0]));
         }
+
         if self.wrong.is_none() && !fenced && self.state.last_applied_number(by) != number {
             self.wrong = Some(format!("{operation:?} left the number of {by} as it was"));
         }
@@ -185,10 +193,12 @@ impl Moment {
         let mut watch = InvariantCheckpoint::new(&before);
         let command = PartitionCommand { at, batches, housekeeping };
         let outcomes = self.state.apply(before.applied_index(), command.clone());
+
         if self.state != before {
             self.state = before.clone();
             self.state.apply(LogIndex(before.applied_index().0 + 1), command);
         }
+
         let step = epochs_only_grow_between(&before, &self.state).and(check_incremental(&mut watch, &self.state));
         self.wrong = step.err().map(|violation| violation.to_string());
         outcomes
@@ -221,6 +231,7 @@ impl Moment {
                     | Outcome::ClaimedWithWills { .. }
                     | Outcome::Refused(Refusal::OtherAccount) => false,
                 };
+
                 answered && state == self.state
             })
         })
@@ -299,6 +310,7 @@ fn is_true(
         | Operation::ChangeSessionExpiry { client_id, .. } => client_id.as_str(),
         Operation::ChangeWatches(_) | Operation::ReportWill(_) => return *outcome == Outcome::Changed,
     };
+
     let now = after.record(id);
     let held_before = before.record(id).filter(|record| record.online()).map(|r| (r.owner(), r.epoch()));
     match outcome {

@@ -37,6 +37,7 @@ fn a_million_clients_of_a_dead_node_go_offline_with_one_entry_and_are_forgotten_
     while world.state.oldest_offline().is_some() {
         pages += 1;
         assert!(pages <= CLIENTS / u64::from(PAGE) + 1, "forgetting does not end");
+
         let before = world.state.record_count();
         let forget = MaintenanceStep::Forget { keep_ms: KEEP_MS, limit: PAGE };
         world.apply_unchecked(PartitionCommand {
@@ -44,11 +45,14 @@ fn a_million_clients_of_a_dead_node_go_offline_with_one_entry_and_are_forgotten_
             batches: Vec::new(),
             housekeeping: vec![forget],
         });
+
         let forgotten = before - world.state.record_count();
         assert!(forgotten <= usize::try_from(PAGE).unwrap(), "a page forgot {forgotten} records");
     }
+
     assert_eq!(world.state.record_count(), 1);
     assert!(world.state.status("survivor").online);
+
     check(&world.state).unwrap();
 }
 

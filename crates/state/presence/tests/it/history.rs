@@ -57,14 +57,17 @@ fn a_retry_and_a_replica_from_a_snapshot_report_the_same_history() {
     connect_and_drop(&mut world, "a", "x");
     world.now = RECENT_WILL_MS;
     connect(&mut world, 1, "a", "y");
+
     let first = world.operate(owner(2, 1), claim("a", "z"));
     world.now += 5000;
+
     for _ in 0..2 {
         let batch = Batch { owner: owner(2, 1), first: OperationNumber(1), operations: vec![claim("a", "z")] };
         assert_eq!(world.apply(world.command(vec![batch], Vec::new()))[0][0], first);
         world.state = round_trip(&world.state).with_shared_details().with_revoked_claims_rebuilt();
     }
     assert_eq!((claim("a", "z").format_version(), first.format_version()), (8, 8));
+
     hold_in(8, "history-operation", &[("operation: a claim requests its history", claim("a", "z"))]);
     hold_in(8, "history-outcome", &[("outcome: two wills and a revoked claim", first)]);
 }
@@ -75,10 +78,12 @@ fn wills_beyond_the_limits_of_the_list_are_reported_by_position() {
         let mut world = World::new(100);
         let topic = |number: usize| format!("{number:0topic_bytes$}");
         connect_and_drop(&mut world, "a", &topic(0));
+
         let oldest = world.state.feed().last_position();
         for number in 1..count {
             connect_and_drop(&mut world, "a", &topic(number));
         }
+
         let (_, history) = connect(&mut world, 1, "a", "x");
         assert_eq!((history.wills.len(), history.unlisted_through), (count - 1, oldest));
     }

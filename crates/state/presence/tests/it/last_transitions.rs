@@ -11,6 +11,7 @@ fn a_rebuilt_transition_equals_the_feed_entry_except_for_its_position() {
         world.now += 10;
         world.operate(owner(1, 1), operation);
     }
+
     let ids = ["a", "b", "unknown"].map(|id| ClientId::new(id).unwrap());
     let found = world.state.clients().last_transitions(&ClientSelection::Listed(ids.to_vec()));
     let feed = world.state.feed().after(None, 10).unwrap();
@@ -27,8 +28,10 @@ fn pages_cover_clients_whose_feed_entries_are_evicted() {
     for number in 0..=LAST_TRANSITIONS_MAX {
         world.operate(owner(1, 1), claim(&format!("c{number:04}")));
     }
+
     let first = world.state.clients().last_transitions(&ClientSelection::After(None));
     assert_eq!((first.clients.len(), first.is_complete), (LAST_TRANSITIONS_MAX, false));
+
     let second =
         world.state.clients().last_transitions(&ClientSelection::After(first.clients.last().map(|one| one.0.clone())));
     assert_eq!((second.clients.len(), second.is_complete), (1, true));

@@ -25,16 +25,19 @@ fn a_client_costs_at_most_300_bytes_beside_its_id() {
     if !rollcall_test_platforms::linux_provides("/proc") {
         return;
     }
+
     if env::var_os(MEASURING).is_some() {
         println!("{RESULT}{}", measure());
         return;
     }
+
     let this = "memory::a_client_costs_at_most_300_bytes_beside_its_id";
     let child = Command::new(env::current_exe().unwrap())
         .args([this, "--exact", "--nocapture"])
         .env(MEASURING, "1")
         .output()
         .unwrap();
+
     let output = String::from_utf8(child.stdout).unwrap();
     let result = output.lines().find_map(|line| line.split_once(RESULT)).expect("the measuring process says nothing");
     let bytes: u64 = result.1.trim().parse().unwrap();
@@ -57,10 +60,12 @@ fn measure() -> u64 {
             claim.peer = format!("192.168.100.{}:{}", number % 256, 10_000 + number % 50_000);
             Operation::SessionClaim(Box::new(claim))
         });
+
         let batch = Batch { owner: owner(1, 1), first: OperationNumber(first + 1), operations: operations.collect() };
         world.apply_unchecked(world.command(vec![batch], Vec::new()));
     }
     assert_eq!(world.state.online_count(), CLIENTS);
+
     (resident_bytes() - before - id_bytes) / CLIENTS
 }
 

@@ -46,6 +46,7 @@ impl Naive {
     pub(crate) fn apply(&mut self, command: PartitionCommand) -> Vec<Vec<Outcome>> {
         self.index += 1;
         self.now = self.now.max(command.at.0);
+
         for step in command.housekeeping {
             match step {
                 MaintenanceStep::Fence { node, up_to } => self.fence(node, up_to),
@@ -57,6 +58,7 @@ impl Naive {
                 | MaintenanceStep::AdoptInbox(_) => {}
             }
         }
+
         command.batches.into_iter().map(|batch| self.apply_batch(batch)).collect()
     }
 
@@ -101,10 +103,12 @@ impl Naive {
         let resumed = !details.clean_start && kept.is_some_and(|last| last.details.username == details.username);
         let made = self.claims.len();
         let outcome = self.decide(owner, number, operation);
+
         if let Some(new) = self.claims.get_mut(made) {
             new.asked = true;
             new.resumed = resumed;
         }
+
         let Outcome::Claimed { epoch, displaced } = outcome else { return outcome };
         Outcome::SessionClaimed { epoch, displaced, session: self.session(id) }
     }
@@ -113,10 +117,12 @@ impl Naive {
         if self.is_dead(owner) {
             return Outcome::Refused(Refusal::Fenced);
         }
+
         let expected = self.last_number(owner) + 1;
         if number > expected {
             return Outcome::Refused(Refusal::Gap { expected: OperationNumber(expected) });
         }
+
         if number < expected {
             let details = match operation {
                 Operation::Claim(details)
@@ -142,12 +148,14 @@ impl Naive {
                 }
                 Operation::ChangeWatches(_) => return Outcome::Changed,
             };
+
             let mut held = self.online().filter(|claim| claim.details.client_id == details.client_id);
             return match held.find(|claim| claim.owner == owner && claim.number == number) {
                 Some(claim) => Outcome::Claimed { epoch: claim.epoch, displaced: claim.displaced },
                 None => Outcome::ClaimedAndGone,
             };
         }
+
         self.last_numbers.insert(owner, number);
         match operation {
             Operation::Claim(details) => self.claim(owner, number, *details, None),
@@ -166,6 +174,7 @@ impl Naive {
                 if left && details.bind_account {
                     return Outcome::Refused(Refusal::OtherAccount);
                 }
+
                 let before = self.last_claim(details.client_id.as_str()).and_then(|last| last.end);
                 self.claim(owner, number, *details, before)
             }
@@ -176,9 +185,11 @@ impl Naive {
                 let claim = &mut self.claims[last];
                 claim.details.session_expiry_s = session_expiry_s;
                 claim.facts = UnpackedConnectionDetails { session_expiry_s, ..claim.facts.clone().into() }.into();
+
                 if let (Some(due), Some((at, _))) = (claim.will_due, claim.end) {
                     claim.will_due = Some(due.min(at + 1000 * u64::from(session_expiry_s)));
                 }
+
                 Outcome::Changed
             }
             Operation::Release { client_id, epoch, reason } => {
@@ -223,6 +234,7 @@ impl Naive {
             self.end(old, if details.clean_start { DisconnectReason::Discarded } else { DisconnectReason::Takeovered });
             before = self.claims[old].end;
         }
+
         // The will of the connection before, now ended: its session ends, or its time has come, or it is cancelled.
         if let Some(last) = self.claims.iter().rposition(|claim| claim.details.client_id == id)
             && let Some(due) = self.claims[last].will_due
@@ -232,6 +244,7 @@ impl Naive {
             }
             self.claims[last].will_due = None;
         }
+
         self.last_epoch += 1;
         let epoch = Epoch(self.last_epoch);
         let facts = UnpackedConnectionDetails {
@@ -244,6 +257,7 @@ impl Naive {
             protocol: details.protocol,
             clean_start: details.clean_start,
         };
+
         let facts = ConnectionDetails::from(facts);
         self.tell(&id, (epoch, owner), Transition::Connected, Some(&facts));
         self.claims.push(Claim {
@@ -259,6 +273,7 @@ impl Naive {
             displaced,
             facts,
         });
+
         Outcome::Claimed { epoch, displaced }
     }
 
@@ -280,11 +295,13 @@ impl Naive {
         let now = self.now;
         let claim = &mut self.claims[at];
         claim.end = Some((now, reason));
+
         if let Some(Will { delay_s, .. }) = claim.details.will
             && reason != DisconnectReason::Normal
         {
             claim.will_due = Some(now + 1000 * u64::from(delay_s).min(u64::from(claim.details.session_expiry_s)));
         }
+
         let id = claim.details.client_id.clone();
         let held = (claim.epoch, claim.owner);
         let facts = claim.facts.clone();
@@ -316,6 +333,7 @@ impl Naive {
             .filter(|at| self.claims[*at].end.is_none() && self.is_dead(self.claims[*at].owner))
             .collect();
         lost.sort_by_key(|at| self.claims[*at].details.client_id.clone());
+
         for at in lost {
             self.end(at, DisconnectReason::NodeLost);
         }
@@ -326,6 +344,7 @@ impl Naive {
         ids.sort();
         ids.dedup();
         ids.retain(|id| Some(id) > self.forgot_up_to.as_ref());
+
         let reached_end = ids.len() < usize::try_from(limit).unwrap();
         ids.truncate(usize::try_from(limit).unwrap());
         if reached_end {
@@ -333,6 +352,7 @@ impl Naive {
         } else if let Some(last) = ids.last() {
             self.forgot_up_to = Some(last.clone());
         }
+
         for id in ids {
             let claim = self.last_claim(id.as_str()).unwrap();
             let expiry_s = claim.details.session_expiry_s;

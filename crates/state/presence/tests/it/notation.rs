@@ -125,11 +125,13 @@ fn parse_claim(id: &str, facts: &[&str]) -> ClaimDetails {
             _ => panic!("not a fact of a claim: {fact}"),
         }
     }
+
     claim
 }
 
 fn parse_reason(name: &str) -> DisconnectReason {
     use DisconnectReason as R;
+
     let known = [
         (R::Normal, "normal"),
         (R::NormalWithWill, "normal-with-will"),
@@ -137,6 +139,7 @@ fn parse_reason(name: &str) -> DisconnectReason {
         (R::ConnectionLost, "connection_lost"),
         (R::ServerShutdown, "server_shutdown"),
     ];
+
     known.iter().find(|(_, known)| *known == name).unwrap_or_else(|| panic!("not a reason: {name}")).0
 }
 
@@ -175,6 +178,7 @@ pub(crate) fn write_entry(entry: &FeedEntry) -> String {
         Transition::Alert(_) => "alert".to_owned(),
         Transition::WillDue(will) => format!("will due {}", will.message.topic),
     };
+
     let by = write_owner(entry.owner);
     format!("feed {} at {}: {} epoch {} of {by} {what}", entry.position, entry.at.0, entry.client_id, entry.epoch)
 }
@@ -186,11 +190,13 @@ pub(crate) fn write_record(client_id: &str, record: Option<&Record>) -> String {
         None => text.push_str(", online"),
         Some(offline) => _ = write!(text, ", offline since {} {}", offline.at.0, offline.reason.name()),
     }
+
     match record.will_due() {
         Some(due) => _ = write!(text, ", will due {}", due.0),
         None if record.has_will() => text.push_str(", with will"),
         None => {}
     }
+
     text
 }
 
@@ -224,10 +230,12 @@ pub(crate) fn write_summary(state: &PartitionState, owners: &[Owner]) -> Vec<Str
         time(state.next_will_due()),
         time(state.oldest_offline()),
     )];
+
     for by in owners {
         let fenced = state.fenced_up_to(by.node).map_or("none".to_owned(), |fenced| fenced.to_string());
         let last = state.last_applied_number(*by);
         lines.push(format!("{}: last number {last}, fenced up to {fenced}", write_owner(*by)));
     }
+
     lines
 }

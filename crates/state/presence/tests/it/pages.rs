@@ -57,11 +57,13 @@ impl Cluster {
             let from = from.map(|id| PageCursor { after: id.as_str().to_owned(), and_all_it_begins: false });
             let page = self.page(filter, from.as_ref(), limits);
             assert!(page.clients.len() <= limits.clients.max(1));
+
             let end = page.next.is_none();
             pages.push(page);
             if end {
                 return pages;
             }
+
             assert!(pages.len() < 2000, "a list without an end");
             between(self, pages.len());
         }
@@ -115,13 +117,16 @@ proptest! {
             }
             online.insert(id(number), stays);
         }
+
         let wanted: Vec<&str> = online
             .iter()
             .filter(|(id, online)| id.starts_with(&filter.prefix) && filter.online.is_none_or(|wanted| wanted == **online))
             .map(|(id, _)| id.as_str())
             .collect();
+
         let pages = cluster.pages(&filter, limits, |_, _| {});
         assert_eq!(ids(&pages), wanted);
+
         // Where nothing but the number of clients ends a page, every page but the last is full, and the last is not empty.
         let exact = ClientPageLimits { clients: limits.clients, ..WIDE };
         let pages = cluster.pages(&filter, exact, |_, _| {});
@@ -138,6 +143,7 @@ proptest! {
         let stay: BTreeSet<String> = stay.into_iter().map(id).collect();
         let mut cluster = Cluster::new();
         stay.iter().for_each(|id| cluster.connect(id));
+
         let mut changes = changes.into_iter().filter(|(number, _)| !stay.contains(&id(*number)));
         let filter = ClientFilter { online: Some(true), ..ClientFilter::default() };
         let pages = cluster.pages(&filter, limits, |cluster, _| {
@@ -145,8 +151,10 @@ proptest! {
                 if comes { cluster.connect(&id(number)) } else { cluster.disconnect(&id(number)) }
             }
         });
+
         let listed = ids(&pages);
         assert!(listed.is_sorted_by(|a, b| a < b), "in order, and so without doubles: {listed:?}");
+
         let listed: BTreeSet<&str> = listed.into_iter().collect();
         assert!(stay.iter().all(|id| listed.contains(id.as_str())), "{stay:?} are not all in {listed:?}");
     }
@@ -156,6 +164,7 @@ proptest! {
 fn pages_apply_every_filter_and_return_all_details() {
     let mut world = World::new(0);
     world.now = 1000;
+
     let by = |node, username: &str, id: &str| {
         let mut details = details(id);
         details.username = username.to_owned();
@@ -164,12 +173,15 @@ fn pages_apply_every_filter_and_return_all_details() {
     for (owner, operation) in [by(1, "ann", "a"), by(2, "bob", "b"), by(1, "", "c")] {
         world.operate(owner, operation);
     }
+
     world.now = 2000;
     world.operate(owner(1, 1), release("a", 1, DisconnectReason::ConnectionLost));
+
     let listed = |filter: ClientFilter| -> Vec<String> {
         let page = world.state.clients().page(&filter, None, WIDE);
         page.clients.iter().map(|client| client.client_id.as_str().to_owned()).collect()
     };
+
     let any = ClientFilter::default;
     assert_eq!(listed(ClientFilter { node: Some(NodeId(1)), ..any() }), ["c"], "nobody offline is on a node");
     assert_eq!(listed(ClientFilter { username: Some("ann".into()), ..any() }), ["a"]);
@@ -178,6 +190,7 @@ fn pages_apply_every_filter_and_return_all_details() {
     assert_eq!(listed(ClientFilter { since: Some(ClusterTime(1000)), ..any() }), ["a", "b", "c"]);
     assert_eq!(listed(ClientFilter { since: Some(ClusterTime(1001)), ..any() }), ["a"]);
     assert_eq!(listed(ClientFilter { online: Some(true), node: Some(NodeId(2)), ..any() }), ["b"]);
+
     let gone = world.state.clients().summary(&client("a")).unwrap();
     let expected = ClientSummary {
         client_id: client("a"),
@@ -189,8 +202,10 @@ fn pages_apply_every_filter_and_return_all_details() {
         protocol: Protocol::V5,
         keep_alive_s: 60,
     };
+
     assert_eq!(gone, expected);
     assert!(!gone.online() && gone.offline().is_some_and(|end| end.at == ClusterTime(2000)));
+
     let there = world.state.clients().summary(&client("b")).unwrap();
     assert_eq!((there.online(), there.node, there.since), (true, Some(NodeId(2)), ClusterTime(1000)));
     assert_eq!(world.state.clients().summary(&client("never")), None);
@@ -202,10 +217,12 @@ fn an_empty_search_stops_at_the_scan_limit_and_resumes_there() {
     for number in 0..10 {
         world.operate(owner(1, 1), claim(&format!("c{number}")));
     }
+
     let nobody = ClientFilter { username: Some("nobody".into()), ..ClientFilter::default() };
     let limits = ClientPageLimits { records_scanned: 4, ..WIDE };
     let page = world.state.clients().page(&nobody, None, limits);
     assert_eq!((page.clients.len(), page.next), (0, Some(client("c3"))));
+
     let from = PageCursor { after: "c7".into(), and_all_it_begins: false };
     let page = world.state.clients().page(&nobody, Some(&from), limits);
     assert_eq!((page.clients.len(), page.next), (0, None), "the end is told although nothing was found");
@@ -227,9 +244,11 @@ fn a_cursor_can_skip_all_ids_with_its_prefix() {
 fn a_full_page_looks_at_no_more_clients_than_it_holds() {
     let mut cluster = Cluster::new();
     (0..300).for_each(|number| cluster.connect(&format!("c{number:04}")));
+
     let limits = ClientPageLimits { clients: 20, records_scanned: 20, ..WIDE };
     let pages = cluster.pages(&ClientFilter::default(), limits, |_, _| {});
     assert_eq!((pages.len(), ids(&pages).len()), (15, 300));
+
     // A prefix in the middle costs nothing of what stands before it, and its end is seen without a look behind it.
     let prefix = ClientFilter { prefix: "c029".into(), ..ClientFilter::default() };
     let page = cluster.page(&prefix, None, ClientPageLimits { records_scanned: 10, ..WIDE });
@@ -241,6 +260,7 @@ fn a_full_page_looks_at_no_more_clients_than_it_holds() {
 fn a_page_of_a_thousand_at_a_million_clients_is_there_in_less_than_50_ms() {
     const CLIENTS: u64 = 1_000_000;
     const PER_ENTRY: u64 = 10_000;
+
     let mut cluster = Cluster::new();
     for (place, world) in cluster.0.iter_mut().enumerate() {
         let place = u64::try_from(place).unwrap();
@@ -254,6 +274,7 @@ fn a_page_of_a_thousand_at_a_million_clients_is_there_in_less_than_50_ms() {
             world.apply_unchecked(world.command(vec![batch], Vec::new()));
         }
     }
+
     let from = PageCursor { after: "VIN5".into(), and_all_it_begins: false };
     // The best of a few: what else this machine does is no part of it.
     let took = (0..5).map(|_| {
@@ -262,6 +283,7 @@ fn a_page_of_a_thousand_at_a_million_clients_is_there_in_less_than_50_ms() {
         assert!(page.clients.len() == 1000 && page.next.is_some());
         began.elapsed()
     });
+
     let best = took.min().unwrap();
     println!("a page of 1000 at {CLIENTS} clients: {best:?}");
     assert!(best < Duration::from_millis(50), "{best:?}");

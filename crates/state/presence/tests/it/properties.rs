@@ -79,18 +79,21 @@ fn operations() -> impl Strategy<Value = OperationSketch> {
             will_delay_s,
         },
     );
+
     let reason = sample::select(vec![
         DisconnectReason::Normal,
         DisconnectReason::NormalWithWill,
         DisconnectReason::ConnectionLost,
         DisconnectReason::KeepaliveTimeout,
     ]);
+
     let back = prop_oneof![4 => Just(0_u64), 1 => 1..3_u64];
     let release = (id.clone(), back.clone(), reason).prop_map(|(id, epochs_back, reason)| OperationSketch::Release {
         id,
         epochs_back,
         reason,
     });
+
     let keep_alive = (id.clone(), back.clone(), 30..60_u16)
         .prop_map(|(id, epochs_back, keep_alive_s)| OperationSketch::ChangeKeepAlive { id, epochs_back, keep_alive_s });
     let session = (id.clone(), back.clone(), expiry)
@@ -110,6 +113,7 @@ fn sketches() -> impl Strategy<Value = Vec<Sketch>> {
             operations,
         },
     );
+
     let fire = prop_oneof![0..3_u32, Just(100)].prop_map(|limit| StepSketch::FireWills { limit });
     let forget = (0..4000_u64, 0..5_u32).prop_map(|(keep_ms, limit)| StepSketch::Forget { keep_ms, limit });
     let fence = (1..=NODES, 0..3_u64).prop_map(|(node, further)| StepSketch::Fence { node, further });
@@ -120,6 +124,7 @@ fn sketches() -> impl Strategy<Value = Vec<Sketch>> {
         batches,
         steps,
     });
+
     vec(entry, 1..40)
 }
 
@@ -132,6 +137,7 @@ fn command(sketch: Sketch, naive: &Naive) -> PartitionCommand {
         let operations = batch.operations.into_iter().map(|sketch| operation(sketch, by, naive)).collect();
         Batch { owner: by, first: OperationNumber(first), operations }
     });
+
     let housekeeping = sketch.steps.iter().map(|step| match *step {
         StepSketch::Fence { node, further } => MaintenanceStep::Fence {
             node: NodeId(node),
@@ -140,6 +146,7 @@ fn command(sketch: Sketch, naive: &Naive) -> PartitionCommand {
         StepSketch::FireWills { limit } => MaintenanceStep::FireWills { limit },
         StepSketch::Forget { keep_ms, limit } => MaintenanceStep::Forget { keep_ms, limit },
     });
+
     PartitionCommand {
         at: ClusterTime(naive.now.saturating_add_signed(sketch.elapsed_ms)),
         batches: batches.collect(),
@@ -149,6 +156,7 @@ fn command(sketch: Sketch, naive: &Naive) -> PartitionCommand {
 
 fn operation(sketch: OperationSketch, by: Owner, naive: &Naive) -> Operation {
     let epoch = |id: &str, back: u64| Epoch(naive.last_claim(id).map_or(1, |claim| claim.epoch.0).saturating_sub(back));
+
     // Rather one that the owner holds, so that what only the owner may do often takes effect.
     let held: Vec<&str> = naive.online().filter(|c| c.owner == by).map(|c| c.details.client_id.as_str()).collect();
     let one_held = |id: usize| if held.is_empty() { CLIENTS[id] } else { held[id % held.len()] };
@@ -160,6 +168,7 @@ fn operation(sketch: OperationSketch, by: Owner, naive: &Naive) -> Operation {
             claim.clean_start = clean;
             claim.session_expiry_s = expiry_s;
             claim.will = will_delay_s.map(|delay_s| will("bye", delay_s));
+
             match bind {
                 _ if asks => Operation::SessionClaim(Box::new(claim)),
                 Bind::Nothing | Bind::Connections => Operation::Claim(Box::new(claim)),
@@ -205,6 +214,7 @@ fn any_sequence_of_commands_does_what_the_naive_model_does() {
             compare(&world, &naive, limits);
             seen.borrow_mut().extend(outcomes.iter().flatten().map(kind));
         }
+
         seen.borrow_mut().extend(naive.feed.iter().map(|entry| match entry.transition {
             Transition::Connected => "connected",
             Transition::Disconnected(reason) => reason.name(),
@@ -212,11 +222,14 @@ fn any_sequence_of_commands_does_what_the_naive_model_does() {
             Transition::Alert(_) => "alert",
             Transition::WillDue(_) => "will due",
         }));
+
         Ok(())
     });
+
     if let Err(error) = result {
         panic!("{error}");
     }
+
     let expected = BTreeSet::from([
         "claimed",
         "displaced",
@@ -274,15 +287,18 @@ fn compare(world: &World, naive: &Naive, limits: PartitionLimits) {
     assert_eq!(state.time().0, naive.now);
     assert_eq!(state.last_epoch().0, naive.last_epoch);
     assert_eq!(state.online_count(), u64::try_from(naive.online().count()).unwrap());
+
     for id in CLIENTS {
         let claim = naive.last_claim(id);
         let online = claim.is_some_and(|claim| claim.end.is_none());
         let node = claim.filter(|_| online).map(|claim| claim.owner.node);
         assert_eq!(state.status(id), Status { online, epoch: claim.map(|claim| claim.epoch), node });
+
         let Some((record, claim)) = state.record(id).zip(claim) else {
             assert!(state.record(id).is_none() && claim.is_none());
             continue;
         };
+
         assert_eq!(record.owner(), claim.owner);
         assert_eq!(record.session(), naive.session(id));
         assert_eq!(record.username(), claim.details.username);
@@ -292,17 +308,22 @@ fn compare(world: &World, naive: &Naive, limits: PartitionLimits) {
         assert_eq!(record.will_due().map(|due| due.0), claim.will_due);
         assert_eq!(record.will(), claim.details.will.as_ref().filter(|_| online));
     }
+
     let all = CLIENTS.map(client);
     assert_eq!(state.statuses(&all), all.each_ref().map(|id| state.status(id.as_str())));
+
     let due = |waiting: Vec<u64>| waiting.into_iter().min().map(ClusterTime);
     let waiting: Vec<u64> = naive.claims.iter().filter_map(|claim| claim.will_due).collect();
     assert_eq!((state.scheduled_will_count(), state.next_will_due()), (waiting.len(), due(waiting)));
+
     for by in (1..=NODES).flat_map(|node| (0..20).map(move |incarnation| owner(node, incarnation))) {
         assert_eq!(state.last_applied_number(by).0, naive.last_number(by));
+
         let mut held: Vec<_> =
             naive.online().filter(|c| c.owner == by).map(|c| (&c.details.client_id, c.epoch)).collect();
         held.sort();
         assert_eq!(state.claims_of(by).collect::<Vec<_>>(), held);
+
         let (mut bit_by_bit, mut last) = state.claims_after(by, None, 2);
         while let Some(client_id) = last {
             let (more, next) = state.claims_after(by, Some(&client_id), 2);
@@ -311,16 +332,19 @@ fn compare(world: &World, naive: &Naive, limits: PartitionLimits) {
         }
         assert_eq!(bit_by_bit.iter().map(|(id, epoch)| (id, *epoch)).collect::<Vec<_>>(), held);
     }
+
     // The hint is never too late: it would keep records from being forgotten. Passes with no keeping time make it the
     // latest.
     let forgettable = naive.claims.iter().filter(|c| {
         c.details.session_expiry_s != u32::MAX
             && naive.last_claim(c.details.client_id.as_str()).is_some_and(|last| last.epoch == c.epoch)
     });
+
     let over = forgettable.filter_map(|c| Some(c.end?.0 + 1000 * u64::from(c.details.session_expiry_s))).min();
     if let Some(over) = over {
         assert!(state.oldest_offline().is_some_and(|hint| hint.0 <= over));
     }
+
     compare_feeds(world, naive, limits);
 }
 
@@ -331,6 +355,7 @@ fn compare_feeds(world: &World, naive: &Naive, limits: PartitionLimits) {
     let dropped = all.len().saturating_sub(usize::try_from(limits.feed_entries_max).unwrap()).max(too_old);
     assert_eq!(feed.last_position(), all.last().map(|entry| entry.position));
     assert_eq!(feed.len(), all.len() - dropped);
+
     for read in 0..=all.len() {
         let cursor = read.checked_sub(1).map(|last| all[last].position);
         match feed.after(cursor, usize::MAX) {
@@ -361,21 +386,26 @@ fn a_restored_state_behaves_like_the_original() {
         for (at, sketch) in sketches.into_iter().enumerate() {
             let command = command(sketch, &naive);
             naive.apply(command.clone());
+
             if at == cut {
                 restored = Some(World::limited(limits));
                 restored.as_mut().unwrap().state = round_trip(&original.state);
                 restored.as_mut().unwrap().restore();
             }
+
             let outcomes = original.apply(command.clone());
             if let Some(restored) = &mut restored {
                 assert_eq!(restored.apply(command), outcomes);
                 assert_eq!(restored.state, original.state);
             }
         }
+
         let ids = original.state.clients_from(Bound::Unbounded).map(|(id, _)| id.clone());
         assert!(ids.is_sorted());
+
         Ok(())
     });
+
     if let Err(error) = result {
         panic!("{error}");
     }

@@ -12,6 +12,7 @@ use rollcall_types::{DisconnectReason, Epoch};
 fn old() -> World {
     let mut old = World::new(100);
     old.now = 1_000;
+
     let at = owner(2, 5);
     let with_will = |id: &str, delay_s| {
         let mut claimed = details(id);
@@ -19,14 +20,17 @@ fn old() -> World {
         claimed.will = Some(will(id, delay_s));
         Operation::Claim(Box::new(claimed))
     };
+
     old.operate(at, with_will("online", 0));
     old.operate(at, claim("offline"));
     old.operate(at, with_will("waits", 60));
+
     for (id, epoch, reason) in
         [("offline", 2, DisconnectReason::Normal), ("waits", 3, DisconnectReason::ConnectionLost)]
     {
         old.operate(at, release(id, epoch, reason));
     }
+
     old
 }
 
@@ -36,15 +40,19 @@ fn restored(old: World) -> World {
     let clients: Vec<RestoredClient> = clients.collect();
     let sent: Vec<RestoredClient> = postcard::from_bytes(&postcard::to_allocvec(&clients).unwrap()).unwrap();
     assert_eq!(sent, clients);
+
     let mut new = World::new(100);
     new.now = 2_000;
     new.apply(new.command(Vec::new(), Vec::new()));
     assert!(new.state.is_unused());
+
     new.state.restore(last, sent.clone());
     check(&new.state).unwrap();
+
     let once = new.state.clone();
     new.state.restore(last, sent);
     assert_eq!(new.state, once, "the same once more");
+
     new.restore();
     new
 }
@@ -116,6 +124,7 @@ fn a_restored_inbox_is_resumed_although_its_record_was_missing_outdated_or_expir
             new.housekeep(inbox(id, epoch));
             check(&new.state).unwrap();
             assert!(new.state.record("online").unwrap().has_will());
+
             new.now += after_ms;
             let claim = Operation::SessionClaim(Box::new(ClaimDetails { clean_start: false, ..details(id) }));
             let Outcome::SessionClaimed { session, .. } = new.operate(owner(1, 1), claim) else { panic!() };

@@ -16,6 +16,7 @@ fn find(world: &World, search: &ClientSearch) -> (String, u64, usize) {
         after = resume;
         steps = steps + 1;
     }
+
     let page = ranking.into_page();
     let ids: Vec<&str> = page.rows.iter().map(|row| row.summary.client_id.as_str()).collect();
     (ids.join(" "), page.total, steps)
@@ -31,8 +32,10 @@ fn each_criterion_and_order_applies() {
         details.peer = peer.into();
         world.operate(owner(1, 1), Operation::Claim(Box::new(details)));
     }
+
     world.now = 2000;
     world.operate(owner(1, 1), release("a", 1, DisconnectReason::ConnectionLost));
+
     let any = ClientSearch::default;
     let network = Some(("10.0.0.0".parse().unwrap(), "10.0.0.9".parse().unwrap()));
     for (search, expected) in [
@@ -55,8 +58,10 @@ fn a_large_partition_is_read_in_steps_and_each_record_counts_once() {
     let command = world.command(vec![Batch { owner: owner(1, 1), first: OperationNumber(1), operations }], Vec::new());
     world.apply_unchecked(command);
     assert_eq!(find(&world, &ClientSearch::default()), ("c0000 c0001 c0002".to_owned(), 9_000, 3));
+
     let rare = ClientSearch { text: SearchText::new("8999"), ..ClientSearch::default() };
     assert_eq!(find(&world, &rare), ("c8999".to_owned(), 1, 3));
+
     let filter = ClientFilter { prefix: "c5".into(), ..ClientFilter::default() };
     let by_prefix = ClientSearch { filter, ..ClientSearch::default() };
     assert_eq!(find(&world, &by_prefix), ("c5000 c5001 c5002".to_owned(), 1_000, 1));

@@ -20,11 +20,13 @@ fn session(world: &mut World, node: u64, id: &str) -> u64 {
 fn a_session_outlives_its_node_and_record_retention_until_it_expires() {
     let mut world = World::new(100);
     assert_eq!(["b", "a"].map(|id| session(&mut world, 1, id)), [1, 2]);
+
     world.housekeep(MaintenanceStep::Fence { node: NodeId(1), up_to: Incarnation(1) });
     world.now = 59_999;
     world.housekeep(MaintenanceStep::Forget { keep_ms: 0, limit: 100 });
     world.restore();
     assert_eq!(session(&mut world, 2, "b"), 1);
+
     world.now = 60_000;
     assert_eq!(session(&mut world, 2, "a"), 4);
 }
@@ -45,12 +47,15 @@ fn format_6_session_encoding_is_stable() {
     let displaced = Some(ReplacedClaim { owner: owner(2, 5), epoch: Epoch(8) });
     let outcome = Outcome::SessionClaimed { epoch: Epoch(300), displaced, session: Epoch(7) };
     assert_eq!((claim("a").format_version(), outcome.format_version()), (6, 6));
+
     hold_in(6, "operation", &[("operation: a claim asks for its session", claim("a"))]);
     hold_in(6, "outcome", &[("outcome: the claim holds, with this session", outcome)]);
+
     let mut world = World::new(100);
     world.operate(owner(1, 1), Operation::GuardedClaim(Box::new(details("b"))));
     assert_eq!(world.state.session_epochs(), None, "an earlier format can say it");
     assert_eq!(["c", "a", "c"].map(|id| session(&mut world, 1, id)), [2, 3, 2]);
+
     let epochs = world.state.session_epochs().unwrap();
     hold_in(6, "sessions", &[("the sessions of three records", epochs.clone())]);
     assert_eq!(World::new(100).state.with_session_epochs(epochs), None, "they belong to other records");

@@ -8,13 +8,16 @@ use rollcall_types::{ClusterTime, DisconnectReason, Epoch, Incarnation, LogIndex
 fn full() -> World {
     let mut world = World::new(4);
     world.now = 1000;
+
     let mut waiting = details("waiting");
     waiting.will = Some(will("bye", 5));
     waiting.session_expiry_s = 60;
+
     let claims = vec![claim("a"), claim("b"), claim("c"), Operation::Claim(Box::new(waiting.clone())), claim("a")];
     for operation in claims {
         world.operate(owner(1, 1), operation);
     }
+
     world.operate(owner(1, 1), release("waiting", 4, DisconnectReason::ConnectionLost));
     world.operate(owner(1, 1), release("b", 2, DisconnectReason::Normal));
     world.operate(owner(2, 3), Operation::Claim(Box::new(waiting)));
@@ -53,6 +56,7 @@ fn the_greatest_numbers_and_times_are_applied_without_a_panic() {
     let mut endless = details("a");
     endless.will = Some(will("bye", u32::MAX));
     endless.session_expiry_s = u32::MAX;
+
     let batches = vec![
         Batch { owner: owner(greatest, greatest), first: OperationNumber(greatest), operations: vec![claim("a"); 3] },
         Batch { owner: owner(0, 0), first: OperationNumber(0), operations: vec![claim("a"), claim("a"), claim("a")] },
@@ -67,6 +71,7 @@ fn the_greatest_numbers_and_times_are_applied_without_a_panic() {
             ],
         },
     ];
+
     let housekeeping = vec![
         MaintenanceStep::Forget { keep_ms: greatest, limit: u32::MAX },
         MaintenanceStep::FireWills { limit: u32::MAX },
@@ -74,6 +79,7 @@ fn the_greatest_numbers_and_times_are_applied_without_a_panic() {
     ];
     let command = PartitionCommand { at: ClusterTime(greatest), batches, housekeeping };
     let outcomes = world.apply(command);
+
     let gap = Outcome::Refused(Refusal::Gap { expected: OperationNumber(1) });
     assert_eq!(outcomes[0], vec![gap; 3]);
     assert_eq!(outcomes[1][0], Outcome::ClaimedAndGone);

@@ -45,6 +45,7 @@ fn full_will(qos: QoS, delay_s: u32) -> Will {
         correlation_data: Some(vec![0, 255]),
         user: vec![("k".to_owned(), "v".to_owned()), ("k".to_owned(), String::new())],
     };
+
     let message = Message { topic: "gone/ü".to_owned(), payload: vec![1, 2, 3], qos, retain: true, properties };
     Will { message, delay_s }
 }
@@ -88,6 +89,7 @@ fn format_1_operation_encoding_is_stable() {
         Operation::Kick { client_id: client("a"), epoch: None },
         Operation::Kick { client_id: client("a"), epoch: Some(Epoch(1 << 52)) },
     ];
+
     operations.extend(REASONS.map(|reason| release("a", 300, reason)));
     hold_variants("operation", operations, |operation| match operation {
         Operation::Claim(_) => "operation: a client id is claimed",
@@ -104,6 +106,7 @@ fn format_1_housekeeping_encoding_is_stable() {
         MaintenanceStep::FireWills { limit: 512 },
         MaintenanceStep::Forget { keep_ms: 604_800_000, limit: 1000 },
     ];
+
     hold_variants("housekeeping", steps, |step| match step {
         MaintenanceStep::Fence { .. } => "housekeeping: a node's incarnations are dead",
         MaintenanceStep::FireWills { .. } => "housekeeping: wills that are due are fired",
@@ -127,6 +130,7 @@ fn format_1_outcome_encoding_is_stable() {
         Outcome::Refused(Refusal::OtherAccount),
         Outcome::Refused(Refusal::Gap { expected: OperationNumber(300) }),
     ];
+
     hold_variants("outcome", outcomes, |outcome| match outcome {
         Outcome::Claimed { .. } => "outcome: the claim holds",
         Outcome::ClaimedAndGone => "outcome: a retried claim holds no more",
@@ -159,6 +163,7 @@ fn entries() -> Vec<(&'static str, FeedEntry)> {
         protocol: Protocol::V5,
         clean_start: true,
     };
+
     let facts = ConnectionDetails::from(facts);
     let entry = |transition, facts: Option<&ConnectionDetails>| FeedEntry {
         position: FeedPosition { index: LogIndex(70_000), ordinal: 2 },
@@ -169,6 +174,7 @@ fn entries() -> Vec<(&'static str, FeedEntry)> {
         transition,
         facts: facts.cloned(),
     };
+
     let will = Transition::WillDue(Box::new(full_will(QoS::AtMostOnce, 0)));
     let mut entries = vec![entry(Transition::Connected, Some(&facts)), entry(will, None)];
     entries.extend(REASONS.map(|reason| entry(Transition::Disconnected(reason), Some(&facts))));
@@ -215,11 +221,13 @@ fn log() -> Vec<(&'static str, PartitionCommand)> {
         });
         PartitionCommand { at: ClusterTime(at), batches: batches.collect(), housekeeping }
     };
+
     let bound = |id: &str, session_expiry_s| ClaimDetails {
         bind_account: true,
         session_expiry_s,
         ..details(id, Protocol::V5, Some(full_will(QoS::AtLeastOnce, 20)))
     };
+
     let claimed = |details| Operation::Claim(Box::new(details));
     let other = ClaimDetails { username: "bob".to_owned(), ..bound("kept", 60) };
     let fence = MaintenanceStep::Fence { node: NodeId(3), up_to: Incarnation(4) };
@@ -318,22 +326,26 @@ fn the_format_1_snapshot_is_still_readable() {
     let bytes = stored_in(1, "snapshot", &[(name, Vec::new())]).remove(0);
     let old: PartitionStateV1 = decode(&bytes);
     assert_eq!(encode(&old), bytes, "the snapshot is read as something else");
+
     let mut read = PartitionState::from(old).with_shared_details();
     let mut made = after_the_log();
     check(&read).unwrap();
     every_part_holds_something(&read);
+
     let views = |state: &PartitionState| {
         let clients = state.clients_from(std::ops::Bound::Unbounded);
         let mut views: Vec<String> = clients
             .map(|(id, record)| format!("{} {}", write_record(id.as_str(), Some(record)), write_facts(record)))
             .collect();
         views.extend(write_summary(state, &[owner(1, 1), owner(2, 1), owner(2, 2), owner(3, 4)]));
+
         let dropped = state.feed().after(None, 1).unwrap_err().last_dropped;
         let feed = state.feed();
         views.extend(feed.after(Some(dropped), 100).unwrap().iter().map(|entry| write_entry(entry)));
         views
     };
     assert_eq!(views(&read), views(&made));
+
     let entries = |state: &PartitionState| {
         state.feed().after(Some(state.feed().after(None, 1).unwrap_err().last_dropped), 100).unwrap()
     };
@@ -342,6 +354,7 @@ fn the_format_1_snapshot_is_still_readable() {
         assert!(read.facts.is_none() || read.facts == expected, "{read:?}");
     }
     assert!(entries(&read).iter().any(|entry| entry.facts.is_some()));
+
     // Both go on alike.
     let fence = MaintenanceStep::Fence { node: NodeId(2), up_to: Incarnation(2) };
     let command = PartitionCommand { at: ClusterTime(300_000), batches: Vec::new(), housekeeping: vec![fence] };
@@ -361,6 +374,7 @@ fn after_the_log() -> PartitionState {
         outcomes.push((*what, state.apply(LogIndex(index), decode(&bytes))));
         check(&state).unwrap();
     }
+
     hold("log-outcomes", &outcomes);
     state
 }
@@ -376,6 +390,7 @@ fn every_part_holds_something(state: &PartitionState) {
     assert_eq!(state.fenced_up_to(NodeId(3)), Some(Incarnation(4)));
     assert_eq!(state.last_applied_number(owner(2, 2)), OperationNumber(2));
     assert!(state.oldest_offline().is_some());
+
     let feed = state.feed();
     assert!(feed.after(None, 1).is_err(), "the feed has dropped something");
     assert_eq!(feed.len(), 6);
@@ -400,18 +415,22 @@ fn format_3_encoding_is_stable() {
         ),
         ("operation: a session is kept for another time", change),
     ];
+
     hold_in(3, "operation", &operations);
     let bound = MaintenanceStep::BoundFeed { entries_max: 131_072 };
     hold_in(3, "housekeeping", &[("housekeeping: the feed keeps so many entries", bound.clone())]);
+
     // Each is said in the oldest version that can.
     let command = |operations, housekeeping| {
         let batches = vec![Batch { owner: owner(1, 1), first: OperationNumber(1), operations }];
         PartitionCommand { at: ClusterTime(1), batches, housekeeping }.format_version()
     };
+
     let keep_alive = Operation::ChangeKeepAlive { client_id: client("a"), epoch: Epoch(1), keep_alive_s: 1 };
     let plain = || release("a", 1, DisconnectReason::Normal);
     assert_eq!(command(vec![plain()], vec![MaintenanceStep::FireWills { limit: 1 }]), 1);
     assert_eq!(command(vec![plain(), keep_alive], Vec::new()), 2);
+
     for (_, operation) in operations {
         assert_eq!(command(vec![operation, plain()], Vec::new()), 3);
     }

@@ -86,12 +86,15 @@ fn a_fence_reissues_the_will_once_and_before_the_lost_connections_will() {
 fn a_later_claim_learns_of_the_will_before_and_after_it_is_reissued() {
     let mut world = taken_over(None);
     assert_eq!(listed(&world.operate(owner(3, 1), claim(None))), [(1, false)]);
+
     fence(&mut world, 2);
     assert_eq!(reissued_after(&world, 3), None);
     assert_eq!(fire(&mut world, 9), [1]);
     assert_eq!((reissued_after(&world, 2), reissued_after(&world, 3)), (None, Some(1)));
+
     let retry = Batch { owner: owner(3, 1), first: OperationNumber(1), operations: vec![claim(None)] };
     assert_eq!(listed(&world.apply(world.command(vec![retry], Vec::new()))[0][0]), [(1, false)]);
+
     let position = world.state.feed().last_position();
     let outcome = world.operate(owner(3, 1), claim(None));
     let Outcome::ClaimedWithHistory { history, .. } = outcome else { panic!("{outcome:?}") };

@@ -21,6 +21,7 @@ fn every_transcript_matches_the_state_machine() {
     let mut files: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     assert!(files.len() >= 8, "transcripts are missing in {}", folder.display());
+
     let update = std::env::var_os("UPDATE_TRANSCRIPTS").is_some_and(|value| value == "1");
     let mut differing = Vec::new();
     for file in files {
@@ -60,8 +61,10 @@ fn run(text: &str) -> String {
                 _ = write!(block, "\n{line}");
             }
         }
+
         written.push(block);
     }
+
     written.join("\n\n") + "\n"
 }
 
@@ -77,9 +80,11 @@ fn execute(world: &mut World, lines: Vec<Line>) -> Vec<String> {
             query => answers.extend(answer(world, query)),
         }
     }
+
     if batches.is_empty() && steps.is_empty() {
         return answers;
     }
+
     let numbered: Vec<_> = batches.iter().map(|batch| (batch.owner, batch.first.0)).collect();
     let before = world.state.clone();
     let command = world.command(batches, steps);
@@ -89,6 +94,7 @@ fn execute(world: &mut World, lines: Vec<Line>) -> Vec<String> {
             answers.push(format!("{} #{number}: {}", write_owner(owner), write_outcome(&outcome)));
         }
     }
+
     answers.extend(new_entries(&before, &world.state));
     answers.extend(changed_records(&before, &world.state));
     answers

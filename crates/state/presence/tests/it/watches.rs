@@ -24,8 +24,10 @@ fn every_claim_lists_a_watcher_until_it_is_fenced_or_removes_its_watch() {
         world.operate(owner(node, 1), Operation::ChangeWatches(WatchChange::Add(ids())));
     }
     assert_eq!(claim(&mut world, 0).unwrap().watchers, [owner(2, 1), owner(3, 1)]);
+
     world.housekeep(MaintenanceStep::Fence { node: NodeId(2), up_to: Incarnation(1) });
     assert_eq!(claim(&mut world, 0).unwrap().watchers, [owner(3, 1)]);
+
     world.operate(owner(3, 1), Operation::ChangeWatches(WatchChange::Remove(ids())));
     assert!(claim(&mut world, 0).unwrap().watchers.is_empty());
 }
@@ -42,10 +44,12 @@ fn a_takeover_lists_the_former_owner_once_any_claim_has_requested_a_history() {
 fn only_a_persistent_or_resumed_session_may_have_an_inbox() {
     let mut world = World::new(100);
     assert_eq!(world.state.locations(&ids()), [Location::default()]);
+
     for (expiry_s, may_have_inbox) in [(0, false), (60, true), (0, true), (0, false), (60, true)] {
         claim(&mut world, expiry_s);
         assert_eq!(world.state.locations(&ids()), [Location { node: Some(NodeId(1)), may_have_inbox }]);
     }
+
     world.housekeep(MaintenanceStep::Fence { node: NodeId(1), up_to: Incarnation(1) });
     assert_eq!(world.state.locations(&ids()), [Location { node: None, may_have_inbox: true }]);
 }

@@ -71,6 +71,7 @@ pub(crate) fn round_trip(state: &PartitionState) -> PartitionState {
         (state, Some(sessions)) => state.with_session_epochs(sessions).unwrap(),
         (state, None) => state,
     };
+
     restored.set_watches(state.watches().clone());
     restored.set_takeover_wills(state.takeover_wills().clone());
     restored
@@ -115,5 +116,6 @@ pub(crate) fn will(topic: &str, delay_s: u32) -> Will {
         retain: false,
         properties: MessageProperties::default(),
     };
+
     Will { message, delay_s }
 }

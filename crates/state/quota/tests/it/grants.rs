@@ -38,6 +38,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Way::AnswerLost),
         1 => Just(Way::Late),
     ];
+
     prop_oneof![
         12 => (node.clone(), way).prop_map(|(node, way)| Step::Beat(node, way)),
         4 => (node.clone(), 0..3_000_u32).prop_map(|(node, demand)| Step::Demand(node, demand)),
@@ -87,6 +88,7 @@ impl World {
         if node.dead {
             return;
         }
+
         node.sequence += 1;
         let Node { incarnation, sequence, in_use, late, .. } = *node;
         match way {
@@ -97,6 +99,7 @@ impl World {
                 if way == Way::Answered {
                     self.nodes[place].in_use = answer.expect("the newest heartbeat is answered");
                 }
+
                 if let Some((incarnation, sequence, in_use)) = late {
                     assert_eq!(self.tell(place, incarnation, sequence, in_use), None, "it was overtaken");
                     self.nodes[place].late = None;
@@ -180,15 +183,19 @@ proptest! {
     ) {
         let mut world = World::new(4);
         steps.into_iter().for_each(|step| world.step(step));
+
         for (node, demand) in world.nodes.iter_mut().zip(&demands) {
             node.demand = *demand;
             node.dead = false;
         }
+
         world.round();
         (0..3).for_each(|_| world.round());
+
         let in_use = world.in_use();
         let wanted: u32 = demands.iter().sum();
         let admitted: u32 = in_use.iter().zip(&demands).map(|(rate, demand)| rate.min(demand)).sum();
+
         // What each may be off by, and the floor that stays with those whom nobody asks.
         let off = 4 * (LIMIT / 50) + 3 * (LIMIT / 100);
         prop_assert!(admitted + off >= wanted.min(LIMIT), "{in_use:?} for {demands:?}");
@@ -200,6 +207,7 @@ fn all_demand_at_one_node_gets_95_percent_and_moves_with_it() {
     let mut world = World::new(3);
     (0..3).for_each(|_| world.round());
     assert_eq!(world.in_use(), [333, 333, 333], "nobody is asked");
+
     for place in [1, 0, 2] {
         world.nodes.iter_mut().for_each(|node| node.demand = 0);
         world.nodes[place].demand = 5_000;
@@ -230,6 +238,7 @@ fn a_duplicate_heartbeat_gets_the_same_grant() {
     (0..3).for_each(|_| world.round());
     world.nodes[0].demand = 5_000;
     world.nodes[0].sequence += 1;
+
     let sequence = world.nodes[0].sequence;
     let first = world.tell(0, 1, sequence, 333);
     world.nodes[1].demand = 5_000;
@@ -242,13 +251,16 @@ fn the_unexpired_grant_of_a_silent_node_is_not_reassigned() {
     let mut world = World::new(3);
     (0..3).for_each(|_| world.round());
     world.nodes[0].demand = 5_000;
+
     for _ in 0..5 {
         world.beat(0, Way::Answered);
         world.beat(1, Way::Answered);
         world.tick(false);
     }
+
     assert_eq!(world.nodes[2].in_use, 333);
     assert!(world.nodes[0].in_use <= 657, "{:?}", world.in_use());
+
     // Its lease is over.
     world.step(Step::Dies(2));
     world.tick(false);
@@ -263,6 +275,7 @@ fn a_returning_node_reclaims_its_minimum_grant() {
     world.step(Step::Dies(2));
     (0..4).for_each(|_| world.round());
     assert_eq!(world.in_use(), [990, 10, 0]);
+
     world.nodes[2].dead = false;
     (0..4).for_each(|_| world.round());
     assert_eq!(world.in_use(), [980, 10, 10]);
@@ -275,12 +288,14 @@ fn a_new_leader_raises_no_grant_until_all_nodes_report() {
     world.step(Step::NewLeader);
     world.nodes[0].demand = 5_000;
     world.tick(false);
+
     for _ in 0..5 {
         world.beat(0, Way::Answered);
         world.beat(1, Way::Answered);
         world.tick(false);
         assert_eq!(world.in_use(), [333, 333, 333]);
     }
+
     // One to hear of all, one to shrink, one to hear of that, one to raise.
     (0..4).for_each(|_| world.round());
     assert!(world.nodes[0].in_use >= 950, "{:?}", world.in_use());
@@ -294,9 +309,11 @@ fn a_joining_node_waits_for_a_real_share_instead_of_the_remainder() {
         world.tick(true);
     }
     assert_eq!(world.table.total_max_usage(), 999);
+
     world.nodes.push(Node { incarnation: 1, ..Node::default() });
     world.beat(3, Way::Answered);
     assert_eq!(world.nodes[3].in_use, 0);
+
     [0, 1, 2, 0, 1, 2, 3].into_iter().for_each(|place| world.beat(place, Way::Answered));
     assert_eq!(world.nodes[3].in_use, 250);
 }

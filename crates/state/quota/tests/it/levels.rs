@@ -39,6 +39,7 @@ impl World {
         if node.dead {
             return 0;
         }
+
         let let_in = clients.min(node.at_most.saturating_sub(node.held));
         node.held += let_in;
         node.asked += clients;
@@ -59,9 +60,11 @@ impl World {
         if node.dead {
             return;
         }
+
         node.sequence += 1;
         let asked = std::mem::take(&mut node.asked);
         node.lately = if asked > 0 { LATELY } else { node.lately.saturating_sub(1) };
+
         let demand = node.held + (2 * asked).max(node.lately.min(1));
         let said = UsageReport { in_use: node.at_most.max(node.held), demand, held: node.held };
         let granted = self.table.heartbeat(NodeId(place as u64 + 1), Incarnation(1), node.sequence, said);
@@ -136,6 +139,7 @@ proptest! {
             let held: Vec<_> = world.nodes.iter().map(|node| (node.held, node.at_most)).collect();
             prop_assert!(world.held() <= LIMIT, "{held:?} after {step:?}");
         }
+
         // Whoever is refused comes again, to one node alone.
         for _ in 0..12 {
             world.come(last, LIMIT - world.held());
@@ -165,6 +169,7 @@ fn the_last_slot_is_granted_despite_recent_demand_elsewhere() {
     [Step::Come(0, 10), Step::Round, Step::Come(2, 1), Step::Leave(0, 10)]
         .into_iter()
         .for_each(|step| world.step(step));
+
     for _ in 0..12 {
         world.come(1, LIMIT - world.held());
         world.round();
@@ -185,8 +190,10 @@ fn one_survivor_gets_capacity_for_the_clients_of_a_dead_node() {
     for place in 0..3 {
         assert_eq!(world.come(place, 33), 33);
     }
+
     (0..3).for_each(|_| world.round());
     assert!(world.come(0, 33) <= 1, "all is in use");
+
     world.die(2);
     for _ in 0..6 {
         world.round();
@@ -200,11 +207,13 @@ fn one_survivor_gets_capacity_for_the_clients_of_a_dead_node() {
 fn a_requested_slot_is_reserved_for_the_retry() {
     let mut world = World::new(3);
     world.come(1, 33);
+
     for _ in 0..12 {
         world.come(0, LIMIT - 1 - world.held());
         world.round();
     }
     assert_eq!(world.held(), LIMIT - 1);
+
     // Refused, it comes again some heartbeats later.
     let let_in = world.come(2, 1);
     (0..LATELY).for_each(|_| world.round());

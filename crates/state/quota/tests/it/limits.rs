@@ -11,6 +11,7 @@ fn the_defaults_are_valid_and_are_the_documented_ones() {
     let limits = Limits::default();
     assert_eq!(limits.validate(), Ok(()));
     assert_eq!(limits.validate_for(255), Ok(()));
+
     let shown = serde_json::to_string(&limits).unwrap();
     let documented = concat!(
         r#"{"preset":"none","messages_per_second":0,"burst_percent":10,"connections":0,"subscriptions":0,"#,
@@ -50,6 +51,7 @@ fn the_preset_derives_its_numbers_from_the_connections() {
         (small.connects_per_second, small.subscribes_per_second, small.unsubscribes_per_second),
         (100, 100, 100)
     );
+
     let large = tdmq(1_000_000).effective();
     assert_eq!((large.connects_per_second, large.subscribes_per_second), (10_000, 10_000));
     assert_eq!((large.unsubscribes_per_second, large.will_connects_per_second), (10_000, 100));
@@ -95,6 +97,7 @@ fn configured_queue_limits_apply_to_both_kinds_of_queue_and_the_defaults_differ(
         assert_eq!(limits.validate(), Ok(()));
         [limits.memory_queue(), limits.persistent_queue()].map(|size| (size.messages, size.bytes))
     };
+
     assert_eq!(sizes(None, None), [(1000, 64 << 20), (0, 256 << 20)]);
     assert_eq!(sizes(Some(1000), Some(5)), [(1000, 5); 2]);
     assert_eq!(sizes(Some(0), Some(5)), [(0, 5); 2]);

@@ -24,11 +24,14 @@ fn an_expired_message_is_hidden_at_once_and_removed_with_the_next_entries() {
     apply(&mut state, 1000, NO_LIMITS, batch(1, 1, 1, &many));
     apply(&mut state, 1000, NO_LIMITS, batch(1, 1, 2, &[message("stays", "p")]));
     assert_eq!(topics(&state, "e/#", 2999).len(), many.len());
+
     let left = state.matching("e/0", None, ClusterTime(1500), WIDE).messages[0].properties.expiry_s;
     assert_eq!(left, Some(2), "1500 ms are left, in whole seconds and never too few");
     assert_eq!(topics(&state, "#", 3000), ["stays"]);
+
     state.expire(ClusterTime(3000));
     assert_eq!(state.len(), 11, "a bounded number an entry");
+
     state.expire(ClusterTime(3000));
     assert_eq!((state.len(), state.bytes()), (1, keeping(&["stays"]).bytes() - 4));
 }
@@ -49,10 +52,13 @@ fn a_retry_is_answered_as_the_first_try_was_and_never_undoes_a_later_message() {
     let first = batch(1, 1, 1, &[message("a", "old"), message("b", "too many")]);
     let answer = [RetainedOutcome::Stored, RetainedOutcome::Refused(RetainedRefusal::Messages)];
     assert_eq!(apply(&mut state, 0, limits, first.clone()), answer);
+
     apply(&mut state, 0, limits, batch(2, 1, 1, &[message("a", "new")]));
     assert_eq!(apply(&mut state, 0, limits, first.clone()), answer, "the retry");
+
     apply(&mut state, 0, limits, batch(1, 1, 2, &[message("a", "newer")]));
     assert_eq!(apply(&mut state, 0, limits, first), [RetainedOutcome::Superseded; 2], "a straggler");
+
     apply(&mut state, 0, limits, batch(1, 2, 1, &[message("a", "newest")]));
     let straggler = batch(1, 1, 3, &[message("a", "of a dead incarnation")]);
     assert_eq!(apply(&mut state, 0, limits, straggler), [RetainedOutcome::Superseded]);
@@ -74,6 +80,7 @@ fn limits_refuse_what_would_pass_them_and_let_a_topic_be_replaced_or_shrunk() {
     let mut state = keeping(&["a", "b"]);
     let limits = RetainedLimits { messages: 2, bytes: state.bytes() + 10 };
     let refused = RetainedOutcome::Refused;
+
     let large = "x".repeat(12);
     let tries = [message("c", "1"), message("a", "2"), message("a", &large), message("b", "")];
     assert_eq!(
@@ -85,6 +92,7 @@ fn limits_refuse_what_would_pass_them_and_let_a_topic_be_replaced_or_shrunk() {
             RetainedOutcome::Cleared
         ]
     );
+
     let tight = RetainedLimits { messages: 0, bytes: 1 };
     let smaller = apply(&mut state, 0, tight, batch(2, 1, 2, &[message("a", "1"), message("a", "33")]));
     assert_eq!(smaller, [RetainedOutcome::Stored, refused(RetainedRefusal::Bytes)], "no larger than before is let in");

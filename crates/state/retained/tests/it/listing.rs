@@ -16,13 +16,16 @@ fn merged(partitions: &[RetainedState; 3], selection: TopicSelection<'_>, limits
         let [first, second, last] = partitions;
         page.merge(first.list(selection, from.as_ref(), NOW, limits), 3, 8);
         page.merge(second.list(selection, from.as_ref(), NOW, limits), 3, 8);
+
         let old = last.matching(selection.filter, from.as_ref(), NOW, limits);
         page.merge(RetainedListing::from_page(old, selection.prefix), 3, 8);
         assert!(page.messages.len() <= 3);
+
         found.extend(page.messages.into_iter().map(|one| one.message.topic));
         if page.next.is_none() {
             return found;
         }
+
         assert!(page.next > from);
         from = page.next;
     }
@@ -36,10 +39,12 @@ fn merged_pages_have_each_topic_once_and_in_order() {
     for (filter, prefix) in [("#", ""), ("#", "a"), ("#", "a/"), ("+/+", ""), ("+/+/x", "b"), ("c", ""), ("#", "a\0")] {
         let mut expected = topics(&whole, filter, 0);
         expected.retain(|topic| topic.starts_with(prefix));
+
         let selection = TopicSelection { filter, prefix };
         for limits in [WIDE, PageLimits { messages: 1, ..WIDE }, PageLimits { keys_scanned: 1, ..WIDE }] {
             assert_eq!(merged(&partitions, selection, limits), expected, "{selection:?} {limits:?}");
         }
+
         let counted = whole.list(selection, None, NOW, PageLimits { messages: 0, ..WIDE });
         assert_eq!((counted.count, counted.messages.len()), (expected.len() as u64, 0));
     }
@@ -60,11 +65,13 @@ fn the_origin_is_listed_and_restored_but_neither_delivered_nor_charged() {
     apply(&mut state, 0, NO_LIMITS, stored);
     assert_eq!(state.matching("t", None, NOW, WIDE).messages, [message("t", "t")]);
     assert_eq!(state.bytes(), keeping(&["t"]).bytes());
+
     let restored_origin = |messages| {
         let mut restored = RetainedState::default();
         restored.restore(NOW, messages);
         restored.list(ALL, None, NOW, WIDE).messages.remove(0).origin
     };
+
     let messages: Vec<_> = state.into_restored(0).collect();
     assert_eq!(restored_origin(messages), Some(RetainedOrigin { at_ms: 7, client_id: "é ".repeat(128) }));
 }

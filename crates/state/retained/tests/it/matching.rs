@@ -11,16 +11,19 @@ fn naive(filter: &str, topic: &str) -> bool {
     if topic.starts_with('$') && filter.starts_with(['+', '#']) {
         return false;
     }
+
     let mut topic_levels = topic.split('/');
     for level in filter.split('/') {
         if level == "#" {
             return true;
         }
+
         match topic_levels.next() {
             Some(topic_level) if level == "+" || level == topic_level => {}
             _ => return false,
         }
     }
+
     topic_levels.next().is_none()
 }
 
@@ -50,12 +53,14 @@ fn a_wildcard_scans_only_candidate_topics() {
         .flat_map(|site| (0..100).map(move |n| format!("plant/{site}/sensor/{n}")))
         .chain((0..100).map(|site| format!("plant/{site}/state")))
         .collect();
+
     let state = keeping(&names.iter().map(String::as_str).collect::<Vec<_>>());
     let looks = |filter: &str, most: usize| {
         let limits = PageLimits { keys_scanned: most, ..WIDE };
         let page = state.matching(filter, None, ClusterTime(0), limits);
         (page.messages.len(), page.next.is_none())
     };
+
     assert_eq!(looks("plant/+/state", 400), (100, true), "of 10100 topics");
     assert_eq!(looks("plant/7/sensor/+", 110), (100, true));
     assert_eq!(looks("plant/7/sensor/7", 4), (1, true));
@@ -67,11 +72,13 @@ fn a_wildcard_scans_only_candidate_topics() {
 fn a_page_marks_recent_messages_unless_loaded_from_a_snapshot() {
     let mut state = keeping(&["a", "b"]);
     apply(&mut state, 50_000, NO_LIMITS, batch(1, 1, 2, &[message("b", "new"), message("c", "new")]));
+
     let recent = |state: &RetainedState, now: u64| state.matching("#", None, ClusterTime(now), WIDE).recent;
     let both = |age_ms| [1, 2].map(|index| RecentMessage { index, age_ms });
     assert_eq!(recent(&state, 50_007), both(7));
     assert_eq!(recent(&state, 49_999), both(0), "the clock of another replica");
     assert_eq!(recent(&state, 50_000 + RECENT_MS), Vec::new());
+
     let restored: RetainedState = postcard::from_bytes(&postcard::to_allocvec(&state).unwrap()).unwrap();
     assert_eq!(restored, state);
     assert_eq!(recent(&restored, 50_007), Vec::new());
@@ -118,6 +125,7 @@ proptest! {
             let limits = PageLimits { messages, bytes: usize::MAX, keys_scanned };
             let page = state.matching(&filter, cursor.as_ref(), ClusterTime(0), limits);
             prop_assert!(page.messages.len() <= messages);
+
             found.extend(page.messages.into_iter().map(|message| message.topic));
             match page.next {
                 None => break,
@@ -127,6 +135,7 @@ proptest! {
                 }
             }
         }
+
         prop_assert_eq!(found.len(), expected.len());
         prop_assert_eq!(found.into_iter().collect::<BTreeSet<_>>(), expected);
     }

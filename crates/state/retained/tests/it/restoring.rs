@@ -19,10 +19,12 @@ fn restored_messages_keep_their_remaining_expiry() {
     assert_eq!(topics(&new, "#", 20_000), ["a/b", "long"]);
     assert_eq!(new.next_expiry(), Some(ClusterTime(101_000)));
     assert_eq!(topics(&new, "#", 101_000), ["a/b"]);
+
     // The same once more, in time for all of it, counts once.
     new.restore(ClusterTime(2_000), sent.clone());
     new.restore(ClusterTime(2_000), sent);
     assert_eq!((new.len(), new.bytes()), (3, bytes));
+
     // One has expired by then; limits count for what is new.
     let limits = RetainedLimits { messages: 2, bytes: 0 };
     let outcomes = apply(&mut new, 20_000, limits, batch(1, 1, 1, &[message("a/b", "y"), message("new", "z")]));

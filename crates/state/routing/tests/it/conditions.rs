@@ -53,9 +53,11 @@ fn an_inbox_group_matches_only_with_the_conditions_that_a_message_passes() {
     for (group, filter, condition) in [(1, "a", Some(HOT)), (1, "+", Some(HOT)), (2, "a", Some(RED)), (3, "a", None)] {
         routes.set_inbox_route(InboxGroup(group), &join_condition(filter, condition), 1, false);
     }
+
     let passed = |routes: &PeerRoutes| matching(routes, &[HOT]).inbox_conditions.into_keys().collect::<Vec<_>>();
     assert_eq!(matching(&routes, &[]).inboxes, [InboxGroup(3)].into());
     assert_eq!(routes.matching_routes("a", QoS::AtMostOnce), RouteMatches::default());
+
     for filter in ["a", "+"] {
         assert_eq!(passed(&routes), [(InboxGroup(1), ConditionId::of(HOT))]);
         routes.set_inbox_route(InboxGroup(1), &join_condition(filter, Some(HOT)), 0, false);
@@ -70,14 +72,17 @@ fn shared_subscriptions_with_different_conditions_are_separate_in_changes_and_sn
         let change = own.set_members(&announced(condition), members, false, 0).unwrap();
         assert_eq!(by_changes.apply(PEER, &change), UpdateOutcome::InSync);
     }
+
     let (_, mut by_snapshot) = pair();
     assert_eq!(by_snapshot.install(PEER, &own.snapshot()), UpdateOutcome::InSync);
+
     for routes in [&by_changes, &by_snapshot] {
         assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::InSync);
         assert_eq!(groups(routes, &[]), [key(None)]);
         assert_eq!(groups(routes, &[HOT]), [key(Some(HOT)), key(None)]);
         assert_eq!(routes.group(&key(Some(RED)), QoS::AtLeastOnce).unwrap().weight(), 3);
     }
+
     let left = own.set_members(&announced(Some(HOT)), 0, false, 0).unwrap();
     assert_eq!(by_changes.apply(PEER, &left), UpdateOutcome::InSync);
     assert_eq!(by_changes.compare(PEER, own.digest()), UpdateOutcome::InSync);
@@ -89,9 +94,11 @@ fn a_shared_subscription_keeps_its_condition_while_any_destination_has_a_member(
     let (mut own, mut routes) = pair();
     let change = own.set_members(&announced(Some(HOT)), 1, false, 0).unwrap();
     assert_eq!(routes.apply(PEER, &change), UpdateOutcome::InSync);
+
     routes.set_inbox_route(InboxGroup(1), &announced(Some(HOT)), 1, true);
     routes.fence(PEER, Incarnation(1));
     assert_eq!((groups(&routes, &[HOT]), groups(&routes, &[RED])), (vec![key(Some(HOT))], vec![]));
+
     routes.set_inbox_route(InboxGroup(1), &announced(Some(HOT)), 0, false);
     assert_eq!(routes.matching_routes("a", QoS::AtLeastOnce), RouteMatches::default());
 }

@@ -41,6 +41,7 @@ proptest! {
         for (adds, qos_0_only, whole) in steps {
             let count = &mut counts[usize::from(qos_0_only)];
             *count = count.saturating_add_signed(if adds { 1 } else { -1 });
+
             let change = if adds { own.add(filter, qos_0_only) } else { own.remove(filter, qos_0_only) };
             if whole {
                 prop_assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::InSync);
@@ -48,6 +49,7 @@ proptest! {
                 prop_assert_eq!(routes.apply(PEER, &change), UpdateOutcome::InSync);
             }
             prop_assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::InSync);
+
             let wants = |qos| routes.matching_routes("a", qos) != Default::default();
             prop_assert_eq!(wants(QoS::AtLeastOnce), counts[0] > 0);
             prop_assert_eq!(wants(QoS::AtMostOnce), counts != [0, 0]);
@@ -60,11 +62,13 @@ proptest! {
 fn a_member_with_an_inbox_counts_once_at_each_qos() {
     let (mut own, mut routes) = pair();
     assert_eq!(routes.apply(PEER, &own.set_members(SHARED, 1, false, 2).unwrap()), UpdateOutcome::InSync);
+
     routes.set_local_members(SHARED, 5, true, 1);
     routes.set_inbox_route(InboxGroup(2), SHARED, 3, false);
     routes.set_inbox_route(InboxGroup(3), SHARED, 9, true);
     assert_eq!(chosen(&routes, QoS::AtMostOnce), [(Destination::Local, 15), (Destination::Peer(PEER), 45)].into());
     assert_eq!(chosen(&routes, QoS::AtLeastOnce), [(Destination::Peer(PEER), 15), (INBOXES, 45)].into());
+
     routes.fence(PEER, Incarnation(1));
     assert_eq!(chosen(&routes, QoS::AtMostOnce), [(Destination::Local, 60)].into());
     assert_eq!(chosen(&routes, QoS::ExactlyOnce), [(INBOXES, 60)].into());
@@ -97,6 +101,7 @@ fn qos_0_messages_go_to_an_inbox_group_only_while_its_route_has_an_offline_subsc
     let group = InboxGroup(2);
     let index = rollcall_types::LogIndex(7);
     routes.set_inbox_index(group, index);
+
     for (count, offline) in [(1, false), (1, true), (1, false), (1, true), (0, false)] {
         routes.set_inbox_route(group, "a/#", count, offline);
         let matches = routes.matching_routes("a/b", QoS::AtMostOnce);

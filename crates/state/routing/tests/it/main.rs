@@ -77,14 +77,17 @@ proptest! {
                     prop_assert_eq!(table.remove_all(&session), before - model.len());
                 }
             }
+
             prop_assert_eq!(table.len(), model.len());
             prop_assert_eq!(table.is_empty(), model.is_empty());
+
             for session in 0..4 {
                 let filters: Vec<_> = model.keys().filter(|(owner, _)| *owner == session).map(|(_, f)| f.as_str()).collect();
                 prop_assert_eq!(table.count_of(&session), filters.len());
                 prop_assert_eq!(table.filters_of(&session).collect::<Vec<_>>(), filters);
             }
         }
+
         for topic in topics {
             let mut wanted: Vec<_> = model
                 .iter()
@@ -94,9 +97,11 @@ proptest! {
             wanted.sort_unstable();
             prop_assert_eq!(matches(&table, &topic), wanted, "{}", topic);
         }
+
         for session in 0..4 {
             table.remove_all(&session);
         }
+
         let empty = SubscriptionTable::<u8, u32>::new();
         prop_assert_eq!(format!("{table:?}"), format!("{empty:?}"), "nothing is left behind");
     }
@@ -119,6 +124,7 @@ fn a_session_is_visited_once_for_each_filter_that_matches() {
     for (filter, options) in [("a/b", 1), ("a/+", 2), ("#", 3), ("a/b/#", 4), ("b", 5)] {
         assert_eq!(table.add(9, filter, options), AddOutcome::New);
     }
+
     assert_eq!(matches(&table, "a/b"), vec![(9, 1), (9, 2), (9, 3), (9, 4)]);
     assert_eq!(table.options_of(&9, "a/+"), Some(&2));
     assert_eq!((table.options_of(&9, "a/c"), table.options_of(&8, "a/+")), (None, None));
@@ -137,15 +143,19 @@ fn deep_topics_find_all_their_filters() {
             filters.push(levels.join("/"));
             filters.push([&levels[..=place], &["#"]].concat().join("/"));
         }
+
         filters.sort_unstable();
         filters.dedup();
+
         let mut table = SubscriptionTable::<usize, ()>::new();
         for (session, filter) in filters.iter().enumerate() {
             table.add(session, filter, ());
         }
+
         let mut found: Vec<usize> = Vec::new();
         table.for_each_match(&topic, |session, ()| found.push(*session));
         found.sort_unstable();
+
         let expected: Vec<usize> =
             (0..filters.len()).filter(|place| filter_matches(&filters[*place], &topic)).collect();
         assert_eq!(expected.len(), filters.len(), "all of them match");

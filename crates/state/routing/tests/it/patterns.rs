@@ -46,13 +46,16 @@ fn a_topic_names_each_client_once_with_the_announcers_for_its_qos() {
     for (key, qos_0_only) in [(key("1", "d/1/#"), false), (key("1", "d/1/cmd"), false), (key("g@1", "d/1/#"), true)] {
         assert_eq!(routes.apply(PEER, &own.add(&key, qos_0_only).unwrap()), UpdateOutcome::InSync);
     }
+
     routes.set_inbox_route(GROUP, &key("1", "d/1/+"), 1, false);
+
     let found = |topic, qos| {
         let mut matches = routes.matching_routes_unresolved(topic, qos);
         assert!(matches.nodes.is_empty() && matches.inboxes.is_empty());
         matches.patterns.sort_by_key(|one| one.client_id.clone());
         matches.patterns
     };
+
     let client = |id, inboxes| PatternMatch { client_id: ClientId::new(id).unwrap(), nodes: vec![PEER], inboxes };
     assert_eq!(found("d/7/cmd", QoS::AtLeastOnce), [client("7", vec![GROUP])]);
     assert_eq!(found("d/7/cmd", QoS::AtMostOnce), [client("7", vec![]), client("g@7", vec![])]);
@@ -66,6 +69,7 @@ fn snapshots_digests_and_fences_cover_patterns() {
     let (mut own, mut routes) = pair();
     let first = key("1", "a/1");
     let second = key("1", "b/1");
+
     own.add(&first, false);
     own.add(&second, false);
     assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::NeedsSnapshot);
@@ -73,6 +77,7 @@ fn snapshots_digests_and_fences_cover_patterns() {
     assert_eq!(routes.apply(PEER, &own.remove(&first, false).unwrap()), UpdateOutcome::InSync);
     assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::InSync);
     assert_eq!(["a/7", "b/7"].map(|topic| routes.matching_routes(topic, QoS::AtMostOnce).nodes.len()), [0, 1]);
+
     routes.fence(PEER, Incarnation(1));
     assert!(routes.matching_routes("b/7", QoS::AtMostOnce).nodes.is_empty());
 }

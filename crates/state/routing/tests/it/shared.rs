@@ -25,6 +25,7 @@ proptest! {
             let draw = SelectionInput { random: 0, client_hash: 0 };
             *given.entry(group.choose(Choice::RoundRobin, draw, &BTreeSet::new()).unwrap()).or_default() += 1;
         }
+
         let expected: BTreeMap<u8, u32> = members.iter().map(|(m, weight)| (*m, weight * rounds)).collect();
         prop_assert_eq!(given, expected);
     }
@@ -67,6 +68,7 @@ fn hash_selection_is_independent_of_local_member_ids() {
         7 => 2,
         _ => 1,
     };
+
     for client_hash in 0..12 {
         let draw = SelectionInput { random: 0, client_hash };
         let chosen = there.choose_ranked(Choice::HashOfClient, draw, &BTreeSet::new(), others).map(|one| others(&one));

@@ -63,10 +63,12 @@ impl Authentication {
         let Some(exchange) = self.exchange.as_mut().filter(|exchange| !exchange.awaits_authenticator) else {
             return Err(DisconnectCause::Fault(Fault::ProtocolError)); // no challenge is outstanding
         };
+
         exchange.rounds += 1;
         if exchange.rounds > ROUNDS_MAX {
             return Err(failure_cause(exchange));
         }
+
         exchange.awaits_authenticator = true;
         Ok(Effects::from_buf([Effect::ContinueAuthentication(auth.data)]))
     }
@@ -101,6 +103,7 @@ impl Connection {
     pub(crate) fn handle_auth(&mut self, auth: Auth, is_open: bool, now: BootTime) -> Effects {
         let within_ms = self.limits.connect_timeout_ms;
         let deadline = (within_ms > 0).then(|| now.plus_ms(within_ms));
+
         // AUTH requires a method in CONNECT (MQTT-4.12.0-7), and the method must not change (MQTT-4.12.0-5,
         // MQTT-4.12.1-1).
         let known = self.authentication.as_mut().filter(|known| known.start.method == auth.method);
@@ -113,6 +116,7 @@ impl Connection {
             }
             AuthPurpose::ReAuthenticate | AuthPurpose::Success => Err(DisconnectCause::Fault(Fault::ProtocolError)),
         };
+
         outcome.unwrap_or_else(|cause| self.end(cause))
     }
 
@@ -121,6 +125,7 @@ impl Connection {
         let Some(mut exchange) = known.exchange.take().filter(|exchange| exchange.awaits_authenticator) else {
             return Effects::new();
         };
+
         match answer {
             AuthStepResult::Continue(data) => {
                 exchange.awaits_authenticator = false;

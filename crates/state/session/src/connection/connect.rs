@@ -9,12 +9,15 @@ pub(crate) fn check(connect: Connect, limits: &Limits, seed: u128) -> Result<Con
     if connect.username.as_deref().is_some_and(has_null) {
         return Err(Fault::Malformed);
     }
+
     if connect.protocol != Protocol::V5 && connect.password.is_some() && connect.username.is_none() {
         return Err(Fault::Malformed); // MQTT-3.1.2-22 of 3.1.1; MQTT 5 allows it
     }
+
     if let Some(will) = &connect.will {
         check_will(will, limits)?;
     }
+
     Ok(ConnectRequest {
         client_id,
         assigned,
@@ -75,13 +78,16 @@ fn client_id(connect: &Connect, limits: &Limits, seed: u128) -> Result<(ClientId
         if !may_assign {
             return Err(Fault::ClientIdInvalid);
         }
+
         // 24 base-32 digits encode 120 of the 128 bits.
         let id: String = "auto-".chars().chain((0..24).map(|digit| base32_digit(seed >> (digit * 5)))).collect();
         return ClientId::new(&id).map(|id| (id, true)).map_err(|_| Fault::ClientIdInvalid);
     }
+
     if connect.client_id.len() > limits.client_id_bytes_max {
         return Err(Fault::ClientIdInvalid);
     }
+
     match ClientId::new(&connect.client_id) {
         Ok(id) => Ok((id, false)),
         Err(ClientIdError::Null) => Err(Fault::Malformed),
@@ -123,6 +129,7 @@ pub(crate) fn check_properties(properties: &MessageProperties) -> Result<(), Fau
     {
         return Err(Fault::Malformed);
     }
+
     match properties.response_topic.as_deref().map(check_topic_name) {
         None | Some(Ok(())) => Ok(()),
         Some(Err(TopicNameError::Null)) => Err(Fault::Malformed),

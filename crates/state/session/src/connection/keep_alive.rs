@@ -81,11 +81,14 @@ mod tests {
         let mut keep_alive = KeepAlive::new(1200, BootTime(1000));
         keep_alive.change(30, BootTime(501_000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(546_000)), "45 s from the change");
+
         keep_alive.record_activity(BootTime(510_000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(555_000)), "and 45 s from each packet");
+
         let mut keep_alive = KeepAlive::new(1200, BootTime(1000));
         keep_alive.change(600, BootTime(1_800_000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(1_801_000)), "as long as it had");
+
         let mut keep_alive = KeepAlive::new(60, BootTime(1000));
         keep_alive.change(30, BootTime(1000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(46_000)));

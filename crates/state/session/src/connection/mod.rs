@@ -156,6 +156,7 @@ impl Connection {
         if matches!(self.state, State::Ended) {
             return Effects::new();
         }
+
         match event {
             Event::Packet(packet) => self.handle_packet(packet, session, now),
             Event::Undecodable(fault) => self.handle_decode_fault(fault),
@@ -251,6 +252,7 @@ impl Connection {
         if !self.is_reading_ahead {
             self.keep_alive.record_activity(now);
         }
+
         match (&self.state, packet) {
             (State::AwaitingConnect { .. }, Packet::Connect(connect)) => self.connect(*connect),
             (State::AwaitingConnect { .. }, _) => self.end_with_fault(Fault::ConnectMissing),
@@ -383,6 +385,7 @@ impl Connection {
             Packet::PubRel(packet_id) => (AckResult::Done(session.pubrel(packet_id)), None),
             _ => return Effects::new(),
         };
+
         match acknowledged {
             AckResult::Done(result) => result.map(send).unwrap_or_default(),
             AckResult::Unknown => unknown.map(send).unwrap_or_default(),
@@ -405,6 +408,7 @@ impl Connection {
         if subscribe.filters.is_empty() {
             return self.end_with_fault(Fault::ProtocolError); // MQTT-3.8.3-2
         }
+
         let mut filters = Vec::with_capacity(subscribe.filters.len());
         let mut effects = Effects::new();
         for requested in subscribe.filters {
@@ -431,11 +435,13 @@ impl Connection {
         if filters.is_empty() {
             return self.end_with_fault(Fault::ProtocolError); // MQTT-3.10.3-2
         }
+
         for filter in &filters {
             if let Err(fault) = check_filter(filter) {
                 return self.end_with_fault(fault);
             }
         }
+
         Effects::from_buf([Effect::Unsubscribe { packet_id, filters, user }])
     }
 }

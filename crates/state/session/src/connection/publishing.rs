@@ -16,15 +16,18 @@ impl Connection {
         if let Err(fault) = self.check_publish(&mut publish) {
             return self.end_with_limit_fault(self.exceeded_limit(fault, &publish), fault);
         }
+
         let Publish { message, packet_id, dup, .. } = publish;
         let Some(packet_id) = packet_id else {
             return Effects::from_buf([Effect::Publish { message, receipt: None }]);
         };
         let Some(session) = session else { return Effects::new() };
+
         let inflight_max = match self.protocol {
             Some(Protocol::V5) => usize::from(self.limits.receive_maximum),
             _ => INBOUND_MAX_V3,
         };
+
         let exactly_once = message.qos == QoS::ExactlyOnce;
         let arriving = InboundPublish { exactly_once, dup, bytes: message.payload.len() };
         match session.receive_publish(packet_id, &arriving, inflight_max) {
@@ -57,9 +60,11 @@ impl Connection {
         if (publish.dup && !has_qos) || has_qos != publish.packet_id.is_some() {
             return Err(Fault::Malformed); // MQTT-3.3.1-2, MQTT-2.2.1-2
         }
+
         if publish.has_subscription_id {
             return Err(Fault::ProtocolError); // MQTT-3.3.4-6
         }
+
         self.aliases.resolve(publish.topic_alias, &mut publish.message, self.limits.topic_alias_maximum)?;
         let message = &publish.message;
         connect::check_name(&message.topic, &self.limits)?;
@@ -103,8 +108,10 @@ impl Connection {
                 return self.end(DisconnectCause::ClosedByBroker(CloseReason::NodeLost));
             }
         };
+
         let accepted = matches!(code, ReasonCode::Success | ReasonCode::NoMatchingSubscribers);
         session.inbound.finish_dispatch(receipt.packet_id, receipt.exactly_once && accepted);
+
         if receipt.exactly_once {
             send(Outgoing::PubRec(receipt.packet_id, code))
         } else {

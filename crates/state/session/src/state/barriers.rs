@@ -84,11 +84,13 @@ impl Barriers {
             .pop_front_if(|first| matches!(first, BarrierQueueItem::Barrier(end) if *end <= read))
             .is_some()
         {}
+
         let BarrierQueueItem::Message(delivery) =
             self.waiting.pop_front_if(|first| matches!(first, BarrierQueueItem::Message(_)))?
         else {
             return None;
         };
+
         self.usage = QueueUsage { messages: self.usage.messages - 1, bytes: self.usage.bytes - delivery.bytes() };
         Some(delivery)
     }

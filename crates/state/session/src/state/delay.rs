@@ -33,21 +33,26 @@ impl DelayProbe {
         let [outstanding, in_flight] = [queued + in_flight, in_flight].map(|n| u32::try_from(n).unwrap_or(u32::MAX));
         let consumed = std::mem::replace(&mut self.unconfirmed, in_flight).saturating_sub(in_flight);
         self.updated_at = now.0;
+
         if self.remaining > 0 {
             self.consumed = self.consumed.saturating_add(consumed);
             self.remaining =
                 if has_unread { u32::MAX } else { self.remaining.saturating_sub(consumed).min(outstanding) };
+
             if self.remaining > 0 {
                 return;
             }
+
             let elapsed = now.0.saturating_sub(self.started_at);
             self.previous_ms = u32::try_from(elapsed).unwrap_or(u32::MAX);
             self.previous_consumed = std::mem::take(&mut self.consumed);
+
             if elapsed >= self.recent_peak_ms(now) {
                 self.peak_ms = u32::try_from(elapsed).unwrap_or(u32::MAX);
                 self.peak_at = now.0;
             }
         }
+
         self.remaining = outstanding;
         self.started_at = now.0;
     }
@@ -116,9 +121,11 @@ mod tests {
         let mut probe = DelayProbe::default();
         probe.update(0, 0, false, BootTime(0));
         assert_eq!(probe.delay_ms(BootTime(1_000)), 0);
+
         probe.count_sent();
         probe.update(0, 1, false, BootTime(1_000));
         assert_eq!(probe.delay_ms(BootTime(3_000)), 2_000);
+
         probe.update(0, 0, false, BootTime(4_000));
         assert_eq!([63_999, 64_000].map(|now| probe.delay_ms(BootTime(now))), [3_000, 0]);
     }

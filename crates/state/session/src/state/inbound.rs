@@ -107,6 +107,7 @@ impl Inbound {
                         reuses: 0,
                     },
                 );
+
                 InboundDecision::New
             }
         }
@@ -160,6 +161,7 @@ impl Inbound {
                 *resent_bytes = None;
             }
         }
+
         self.carried_over = self.waiting.len();
         self.reused = 0;
         self.is_closing = false;
@@ -190,6 +192,7 @@ mod tests {
     #[test]
     fn a_qos_1_message_that_reuses_an_identifier_is_dispatched_and_counts_as_in_flight() {
         use InboundDecision::{New, Pending, TooManyInFlight};
+
         let mut inbound = Inbound::default();
         let id = NonZeroU16::MIN;
         for _ in 0..2 {

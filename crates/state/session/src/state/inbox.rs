@@ -210,6 +210,7 @@ impl InboxCursor {
             true => self.in_flight.len() as u64 + self.unreported.finished + self.reported.finished,
             false => self.first_unsent().saturating_sub(self.committed_below),
         };
+
         let awaits =
             outstanding >= self.unreported_max || self.unreported.frees_packet_id || self.reported.frees_packet_id;
         if awaits
@@ -217,6 +218,7 @@ impl InboxCursor {
         {
             self.due = ReportDue::Now;
         }
+
         awaits
     }
 
@@ -270,9 +272,11 @@ impl InboxCursor {
             self.unreported.frees_packet_id |= self.first_unsent() - number >= DISTINCT_IDS_SPAN - self.unreported_max;
             self.record_finished(number);
         }
+
         if self.in_flight.is_empty() {
             self.in_flight.shrink_to(IDLE_CAPACITY);
         }
+
         AckResult::Done(None)
     }
 
@@ -378,10 +382,12 @@ impl InboxCursor {
                 packets.push_back(Outgoing::PubRel(packet_id(*number), ReasonCode::Success));
             }
         }
+
         for id in &report.released {
             self.releasing.remove(id);
             packets.push_back(Outgoing::PubComp(*id, ReasonCode::Success));
         }
+
         packets.extend((0..std::mem::take(&mut self.reported).pings).map(|_| Outgoing::PingResp));
     }
 }

@@ -67,11 +67,13 @@ impl Queue {
             }
             dropped += self.evict_qos_0();
         }
+
         self.bytes += bytes;
         if delivery.qos == QoS::AtMostOnce {
             self.qos_0_count += 1;
             self.qos_0_bytes += bytes;
         }
+
         self.no_expiry_before = delivery.expires_at.map_or(self.no_expiry_before, |at| at.min(self.no_expiry_before));
         self.waiting.push_back(delivery);
         if dropped == 0 { OfferResult::Queued } else { OfferResult::QueuedWithEvictions(dropped) }
@@ -89,6 +91,7 @@ impl Queue {
                 break;
             }
         }
+
         dropped
     }
 
@@ -164,6 +167,7 @@ impl Queue {
             self.qos_0_count = 0;
             self.qos_0_bytes = 0;
         }
+
         if self.waiting.is_empty() {
             self.waiting = VecDeque::new();
         }
@@ -179,8 +183,10 @@ impl Queue {
         if now >= self.no_expiry_before && self.waiting.len() <= SHORT_QUEUE_MAX {
             self.waiting.retain(|delivery| !delivery.has_expired(now));
             self.bytes = self.waiting.iter().map(Delivery::bytes).sum();
+
             let expiries = self.waiting.iter().filter_map(|delivery| delivery.expires_at);
             self.no_expiry_before = expiries.min().unwrap_or(BootTime(u64::MAX));
+
             let of_qos_0 = || self.waiting.iter().filter(|delivery| delivery.qos == QoS::AtMostOnce);
             self.qos_0_count = of_qos_0().count();
             self.qos_0_bytes = of_qos_0().map(Delivery::bytes).sum();

@@ -91,6 +91,7 @@ impl Session {
         if self.connection.is_some() {
             self.detach();
         }
+
         self.expiry_s = terms.session_expiry_s;
         self.window.begin_connection();
         self.connection = Some(Box::new(AttachedConnection {
@@ -215,12 +216,15 @@ impl Session {
         if !is_kept {
             return OfferResult::NotStored;
         }
+
         if let Some(barriers) = self.barriers.as_mut().filter(|barriers| !barriers.is_empty()) {
             return barriers.hold(delivery, limits);
         }
+
         if self.queue.may_be_full(limits) && self.inbox.is_none() {
             self.expired += self.queue.drop_expired(now);
         }
+
         self.queue.offer(delivery, limits)
     }
 
@@ -278,6 +282,7 @@ impl Session {
                 orphans.push(delivery.clone());
             }
         }
+
         orphans.extend(self.queue.iter().filter(|delivery| delivery.group.is_some()).cloned());
         *self = Session::default();
         orphans
@@ -302,10 +307,12 @@ impl Session {
         if self.connection.as_deref_mut().is_some_and(|link| link.finish_direct(packet_id, direct)) {
             return self.record_final_ack(AckResult::Done(None));
         }
+
         let result = match &mut self.inbox {
             Some(inbox) => inbox.puback(packet_id, refused),
             None => self.window.puback(packet_id),
         };
+
         self.record_final_ack(result)
     }
 

@@ -87,6 +87,7 @@ impl Window {
                 Outgoing::Publish(OutgoingPublish::new(delivery.clone(), Some(packet_id), true, now))
             }
         };
+
         self.sent += 1;
         Some(outgoing)
     }
@@ -122,6 +123,7 @@ impl Window {
                 sequence += 1;
             }
         }
+
         sequence
     }
 
@@ -135,6 +137,7 @@ impl Window {
         } else {
             self.in_flight.remove(index);
         }
+
         self.sent -= 1;
         if self.in_flight.is_empty() && self.in_flight.capacity() > IDLE_CAPACITY {
             self.in_flight = VecDeque::new();
@@ -164,6 +167,7 @@ impl Window {
             }
             Stage::Published(_) | Stage::Released => self.in_flight[index].stage = Stage::Released,
         }
+
         AckResult::Done(Some(Outgoing::PubRel(id, ReasonCode::Success)))
     }
 
@@ -212,6 +216,7 @@ mod tests {
             assert!(id != stuck && id != also_stuck);
             assert_eq!(window.puback(id), AckResult::Done(None));
         }
+
         assert_eq!(window.puback(stuck), AckResult::Done(None));
         assert_eq!(window.puback(stuck), AckResult::Unknown);
     }
@@ -225,6 +230,7 @@ mod tests {
         assert_eq!(window.pubcomp(once), AckResult::UnexpectedType);
         assert_eq!(window.puback(exactly), AckResult::UnexpectedType);
         assert_eq!(window.pubcomp(exactly), AckResult::UnexpectedType);
+
         let pubrel = AckResult::Done(Some(Outgoing::PubRel(exactly, ReasonCode::Success)));
         assert_eq!(window.pubrec(exactly, false), pubrel);
         assert_eq!(window.pubrec(exactly, false), pubrel, "a repeated PUBREC is answered again");

@@ -26,6 +26,7 @@ fn begun() -> Machine {
         username: None,
     };
     assert_eq!(packet(&mut machine, asked()), [Effect::BeginAuthentication(Box::new(start))]);
+
     machine
 }
 
@@ -60,6 +61,7 @@ fn the_claim_starts_only_after_the_auth_exchange_completes() {
         let effects = packet(&mut machine, auth(AuthPurpose::Continue, METHOD));
         assert_eq!(effects, [Effect::ContinueAuthentication(b"answer".to_vec())]);
     }
+
     answer(&mut machine, AuthStepResult::Continue(vec![]));
     let effects = packet(&mut machine, auth(AuthPurpose::Continue, METHOD));
     assert_eq!(
@@ -67,6 +69,7 @@ fn the_claim_starts_only_after_the_auth_exchange_completes() {
         DisconnectPacket::ConnAck(Protocol::V5, ReasonCode::NotAuthorized),
         "rounds are bounded"
     );
+
     admitted();
     let effects = answer(&mut begun(), AuthStepResult::Refused(ConnectRefusal::NotAuthorized));
     assert_eq!(refused(&effects), DisconnectPacket::ConnAck(Protocol::V5, ReasonCode::NotAuthorized), "MQTT-4.12.0-4");
@@ -77,6 +80,7 @@ fn only_the_expected_auth_response_is_accepted_before_connack() {
     let error = DisconnectPacket::ConnAck(Protocol::V5, ReasonCode::ProtocolError);
     let out_of_turn = packet(&mut begun(), auth(AuthPurpose::Continue, METHOD));
     assert_eq!(refused(&out_of_turn), error);
+
     for wrong in [
         auth(AuthPurpose::ReAuthenticate, METHOD),
         auth(AuthPurpose::Success, METHOD),
@@ -88,8 +92,10 @@ fn only_the_expected_auth_response_is_accepted_before_connack() {
         answer(&mut machine, AuthStepResult::Continue(vec![]));
         assert_eq!(refused(&packet(&mut machine, wrong.clone())), error, "{wrong:?}");
     }
+
     let mut machine = begun();
     answer(&mut machine, AuthStepResult::Continue(vec![]));
+
     let left = packet(&mut machine, Packet::Disconnect { reason: 0, session_expiry_s: None });
     assert_eq!(refused(&left), DisconnectPacket::NoPacket);
 }
@@ -107,6 +113,7 @@ fn an_auth_exchange_shares_the_connect_timeout() {
 fn an_open_connection_authenticates_again_by_the_same_method_only() {
     let mut machine = admitted();
     assert_eq!(machine.next_deadline(), None);
+
     for _ in 0..2 {
         let effects = packet(&mut machine, auth(AuthPurpose::ReAuthenticate, METHOD));
         let [Effect::BeginAuthentication(start)] = &effects[..] else { panic!("{effects:?}") };
@@ -114,6 +121,7 @@ fn an_open_connection_authenticates_again_by_the_same_method_only() {
         assert_eq!(machine.next_deadline(), Some(at(10_001)));
         assert_eq!(packet(&mut machine, Packet::PingReq), [Effect::Send(Outgoing::PingResp)], "all else goes on");
         assert_eq!(answer(&mut machine, AuthStepResult::Continue(vec![7])), sent(AuthPurpose::Continue, &[7]));
+
         assert_eq!(
             packet(&mut machine, auth(AuthPurpose::Continue, METHOD)),
             [Effect::ContinueAuthentication(b"answer".to_vec())]
@@ -121,6 +129,7 @@ fn an_open_connection_authenticates_again_by_the_same_method_only() {
         assert_eq!(answer(&mut machine, AuthStepResult::Success(vec![])), sent(AuthPurpose::Success, &[]));
         assert!(machine.is_open() && machine.next_deadline().is_none());
     }
+
     let effects = packet(&mut machine, auth(AuthPurpose::ReAuthenticate, "another"));
     assert_eq!(refused(&effects), DisconnectPacket::Disconnect(ReasonCode::ProtocolError), "MQTT-4.12.1-1");
 }
@@ -130,17 +139,22 @@ fn a_failed_or_late_re_authentication_ends_the_connection() {
     let not_authorized = DisconnectPacket::Disconnect(ReasonCode::NotAuthorized);
     let mut machine = admitted();
     packet(&mut machine, auth(AuthPurpose::ReAuthenticate, METHOD));
+
     let effects = answer(&mut machine, AuthStepResult::Refused(ConnectRefusal::BadCredentials));
     assert_eq!(refused(&effects), not_authorized, "MQTT-4.12.1-2");
+
     let mut machine = admitted();
     packet(&mut machine, auth(AuthPurpose::ReAuthenticate, METHOD));
     assert_eq!(refused(&machine.handle(Event::Tick, at(10_001))), not_authorized);
+
     for unasked in [AuthPurpose::Continue, AuthPurpose::Success] {
         let effects = packet(&mut admitted(), auth(unasked, METHOD));
         assert_eq!(refused(&effects), DisconnectPacket::Disconnect(ReasonCode::ProtocolError), "{unasked:?}");
     }
+
     let mut machine = admitted();
     packet(&mut machine, auth(AuthPurpose::ReAuthenticate, METHOD));
+
     let twice = packet(&mut machine, auth(AuthPurpose::ReAuthenticate, METHOD));
     assert_eq!(refused(&twice), DisconnectPacket::Disconnect(ReasonCode::ProtocolError));
 }

@@ -51,6 +51,7 @@ fn an_assigned_client_id_comes_from_the_seed_alone() {
             other => panic!("{other:?}"),
         }
     };
+
     assert_eq!(with_seed(1), with_seed(1));
     assert_ne!(with_seed(1), with_seed(2));
     assert_ne!(with_seed(1), with_seed(1 | 1 << 119));
@@ -70,6 +71,7 @@ fn mqtt_5_learns_its_assigned_id_and_the_values_in_force() {
         other => panic!("{other:?}"),
     };
     assert_eq!((request.keep_alive_s, request.session_expiry_s), (60, 100));
+
     let effects = connection.handle(Event::Admitted { session_present: false }, at(5));
     let [Effect::Send(Outgoing::ConnAck(connack))] = &effects[..] else { panic!("{effects:?}") };
     assert_eq!(connack.code, ReasonCode::Success);
@@ -84,6 +86,7 @@ fn the_requested_session_expiry_is_granted_without_a_maximum() {
         let limits = Limits { session_expiry_max_s: 0, ..Limits::default() };
         ask_with(limits, Connect { clean_start, session_expiry_s, ..connect(protocol) }).unwrap().session_expiry_s
     };
+
     assert_eq!(in_force(Protocol::V5, false, 7_000_000), 7_000_000);
     assert_eq!(in_force(Protocol::V5, true, 0), 0);
     assert_eq!(in_force(Protocol::V311, false, 0), EXPIRY_NEVER_S, "it cannot ask");
@@ -125,11 +128,13 @@ fn the_in_flight_window_is_limited_by_client_and_configuration() {
         let request = ask_with(limits, Connect { receive_maximum, ..connect(protocol) }).unwrap();
         crate::window_size::windows(request.attach_params(), rollcall_types::QoS::AtLeastOnce, &[0])[0]
     };
+
     for protocol in [Protocol::V31, Protocol::V311] {
         assert_eq!(in_force(0, protocol, u16::MAX), 16);
         assert_eq!(in_force(3, protocol, u16::MAX), 3);
         assert_eq!(in_force(300, protocol, u16::MAX), 300);
     }
+
     assert_eq!(in_force(0, Protocol::V5, 700), 700);
     assert_eq!(in_force(3, Protocol::V5, 700), 3);
     assert_eq!(in_force(300, Protocol::V5, 7), 7);
@@ -144,8 +149,10 @@ fn a_connect_refused_for_a_limit_names_it() {
         payload_bytes_max: 3,
         ..Limits::default()
     };
+
     let mut heavy = will("t");
     heavy.message.payload = vec![0; 4];
+
     let with_will = |will| Connect { will: Some(will), ..connect(Protocol::V5) };
     for (asked, limit) in [
         (Connect { client_id: "x".repeat(31), ..connect(Protocol::V5) }, ClientLimit::ClientIdBytes),
@@ -175,6 +182,7 @@ fn an_invalid_connect_is_rejected_with_its_code() {
     let named = |topic: &str| Some(will(topic));
     let mut odd_response = will("w");
     odd_response.message.properties.response_topic = Some("a/#".into());
+
     let mut null_property = will("w");
     null_property.message.properties.user.push(("k".into(), "\0".into()));
     for (asked, v5) in [
@@ -244,6 +252,7 @@ fn a_rejected_connect_gets_the_code_for_its_version() {
         connection.handle(Event::Packet(Packet::Connect(Box::new(connect(protocol)))), at(0));
         ended(&connection.handle(Event::Refused(refusal), at(1))).disconnect_packet
     };
+
     for (refusal, v5, v3) in [
         (ConnectRefusal::RateExceeded, Some(0x9F), Some(3)),
         (ConnectRefusal::TooManyConnections, Some(0x97), Some(3)),

@@ -33,6 +33,7 @@ fn direct_and_queued_messages_share_the_receive_maximum() {
     let sent = direct(&mut machine, QoS::AtLeastOnce).unwrap();
     machine.session.offer(delivery("t", QoS::AtLeastOnce), ROOM, at(1));
     assert_eq!((queued(&mut machine), direct(&mut machine, QoS::AtLeastOnce)), (None, None));
+
     packet(&mut machine, Packet::PubAckError(sent.packet_id.unwrap()));
     assert_eq!(machine.session.take_direct_results(), [(call_id(), DirectResult::Rejected)]);
     assert!(queued(&mut machine).is_some());

@@ -152,6 +152,7 @@ fn b_056_every_close_has_the_right_reason_disconnect_packet_and_will() {
                 Some(code) if protocol == Protocol::V5 => DisconnectPacket::Disconnect(*code),
                 _ => DisconnectPacket::NoPacket,
             };
+
             assert_eq!(got.reason, *reason, "{name} {protocol:?}");
             assert_eq!(got.disconnect_packet, farewell, "{name} {protocol:?}");
             assert_eq!(got.triggers_will, *owes_will, "{name} {protocol:?}");
@@ -166,6 +167,7 @@ fn b_056_an_ended_connection_does_nothing_more() {
     for protocol in crate::steps::EVERY_PROTOCOL {
         let mut connection = open(protocol);
         ended(&connection.handle(CloseReason::Takeover.into(), at(1)));
+
         for late in [
             Event::ConnectionLost,
             Event::Tick,
@@ -198,8 +200,10 @@ fn before_connack_errors_send_connack_and_close_requests_except_drain_are_silent
     assert_eq!(farewell(CloseReason::Takeover.into()), DisconnectPacket::NoPacket);
     assert_eq!(farewell(CloseReason::NodeLost.into()), DisconnectPacket::NoPacket);
     assert_eq!(farewell(Event::ConnectionLost), DisconnectPacket::NoPacket);
+
     let drain = DisconnectPacket::ConnAck(Protocol::V5, ReasonCode::ServerUnavailable);
     assert_eq!(farewell(CloseReason::Shutdown.into()), drain);
+
     // A malformed CONNECT of MQTT 5 is answered, one of MQTT 3 is not.
     let malformed = |protocol| {
         let fault = DecodeFault::Malformed(Some(protocol));
@@ -217,6 +221,7 @@ fn a_session_that_ends_with_its_connection_cannot_be_prolonged_by_disconnect() {
         let mut connection = open_with(Limits::default(), asked);
         ended(&packet(&mut connection, Packet::Disconnect { reason: 0, session_expiry_s: Some(disconnect_expiry_s) }))
     };
+
     assert_eq!(end(0, 10).disconnect_packet, DisconnectPacket::Disconnect(ReasonCode::ProtocolError));
     assert!(end(0, 10).triggers_will);
     assert_eq!(end(0, 0).reason, Reason::Normal);

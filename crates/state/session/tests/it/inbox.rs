@@ -30,6 +30,7 @@ fn sent(machine: &mut Machine) -> Vec<String> {
         Outgoing::PingResp => "PINGRESP".to_owned(),
         other => panic!("{other:?}"),
     };
+
     std::iter::from_fn(|| machine.session.next_outgoing(at(5))).map(name).collect()
 }
 
@@ -53,10 +54,12 @@ fn unacknowledged_messages_are_resent_in_order_with_the_same_packet_ids() {
 fn pubrel_and_pubcomp_wait_for_the_commit_however_often_the_client_asks() {
     let mut machine = attached(0, 0, vec![item(0, QoS::ExactlyOnce)]);
     assert_eq!(sent(&mut machine), ["1"]);
+
     for _ in 0..2 {
         assert_eq!(packet(&mut machine, Packet::PubRec { packet_id: id(1), refused: false }), []);
         assert_eq!(packet(&mut machine, Packet::PubRel(id(9))), []);
     }
+
     assert_eq!(
         commit(&mut machine),
         InboxProgressReport { received: vec![0], released: vec![id(9)], ..InboxProgressReport::default() }
@@ -69,11 +72,14 @@ fn a_closing_connection_finishes_its_handshakes_and_begins_no_new_one() {
     let mut machine = attached(0, 0, Vec::new());
     machine.session.stop_new_handshakes();
     assert_eq!(packet(&mut machine, Packet::Publish(publish("t", QoS::ExactlyOnce, Some(10)))), []);
+
     let effects = packet(&mut machine, Packet::Publish(publish("t", QoS::AtLeastOnce, Some(11))));
     assert!(matches!(effects[..], [Effect::Publish { .. }]), "{effects:?}");
     assert!(machine.session.has_open_handshakes(), "PUBREL is awaited");
+
     packet(&mut machine, Packet::PubRel(id(9)));
     assert!(machine.session.has_open_handshakes(), "its commit is awaited");
+
     commit(&mut machine);
     assert!(machine.session.has_open_handshakes(), "PUBCOMP is not sent");
     assert_eq!(sent(&mut machine), ["PUBCOMP 9"]);
@@ -89,6 +95,7 @@ fn a_pubrec_for_a_message_that_is_not_read_again_yet_gets_no_pubrel() {
 fn sends_past_the_last_progress_report_stay_within_the_resend_window() {
     let mut machine = attached(0, 0, [0, 1, 2, 3, 4, 5].map(|number| item(number, QoS::AtLeastOnce)).into());
     assert_eq!(sent(&mut machine), ["1", "2", "3", "4"]);
+
     packet(&mut machine, Packet::PubAck(id(3)));
     packet(&mut machine, Packet::PubAck(id(1)));
     assert_eq!(
@@ -131,9 +138,11 @@ fn one_unacknowledged_message_does_not_stop_the_others() {
     let mut machine = attached(0, 0, (0..8).map(|number| item(number, QoS::AtLeastOnce)).collect());
     machine.session.bound_unreported_by_count();
     assert_eq!(sent(&mut machine), ["1", "2", "3", "4"]);
+
     for acknowledged in 2..=4 {
         packet(&mut machine, Packet::PubAck(id(acknowledged)));
     }
+
     commit(&mut machine);
     assert_eq!(sent(&mut machine), ["5", "6", "7"]);
 }
@@ -144,8 +153,10 @@ fn an_identifier_that_an_old_message_holds_is_replaced_at_qos_1_and_awaited_at_q
         let mut machine = attached(0, 0, vec![item(0, QoS::AtLeastOnce), item(65_535, qos)]);
         machine.session.bound_unreported_by_count();
         assert_eq!(sent(&mut machine).join(" "), at_once);
+
         packet(&mut machine, Packet::PubAck(id(1)));
         assert!(sent(&mut machine).is_empty(), "the identifier is free only after a commit");
+
         let report = machine.session.take_report().unwrap();
         machine.session.report_committed(&report);
         assert_eq!(sent(&mut machine).join(" "), after_the_old_one);
@@ -170,9 +181,11 @@ fn a_qos_0_message_behind_a_barrier_comes_at_the_position_of_the_barrier() {
     machine.session.offer(delivery("online", QoS::AtMostOnce), QueueLimits { messages: 9, bytes: 999 }, at(1));
     assert!(sent(&mut machine).is_empty());
     assert!(machine.session.may_be_overtaken("online") && !machine.session.may_be_overtaken("other"));
+
     machine.session.resolve_barriers(machine.session.barriers_placed(), 1);
     assert!(!machine.session.may_be_overtaken("online"));
     assert!(sent(&mut machine).is_empty());
+
     machine.session.enqueue_from_inbox(vec![item(0, QoS::AtLeastOnce), item(1, QoS::AtLeastOnce)], 2);
     assert_eq!(sent(&mut machine), ["1", "online", "2"]);
 }

@@ -22,6 +22,7 @@ fn b_120_only_inbound_packets_reset_the_keep_alive() {
     let effects = connection.handle(Event::Packet(Packet::PingReq), at(7000));
     assert_eq!(effects, vec![Effect::Send(Outgoing::PingResp)]);
     assert_eq!(connection.next_deadline(), Some(at(14_500)));
+
     connection.session.attach(crate::steps::terms(16));
     connection.session.offer(crate::steps::delivery("a", QoS::AtMostOnce), crate::steps::ROOM, at(14_000));
     assert!(matches!(connection.session.next_outgoing(at(14_000)), Some(Outgoing::Publish(_))));
@@ -77,6 +78,7 @@ fn a_keep_alive_change_applies_immediately_without_causing_a_timeout() {
         assert_eq!(connection.handle(Event::KeepAliveChanged(30), at(1_000_000)), vec![]);
         assert_eq!(connection.next_deadline(), Some(at(1_045_000)), "silent for longer, and not cut off");
         assert_eq!(connection.handle(Event::Tick, at(1_044_999)), vec![]);
+
         let ending = ended(&connection.handle(Event::Tick, at(1_045_000)));
         assert_eq!(ending.reason, DisconnectReason::KeepaliveTimeout);
     }

@@ -42,9 +42,11 @@ fn a_repeated_qos_2_publish_is_dispatched_once() {
         let mut connection = open(protocol);
         assert!(matches!(hand_on(&mut connection, QoS::ExactlyOnce, 3)[..], [Effect::Publish { .. }]));
         assert_eq!(hand_on(&mut connection, QoS::ExactlyOnce, 3), vec![], "its verdict is still out");
+
         let pubrec = vec![Effect::Send(Outgoing::PubRec(id(3), ReasonCode::Success))];
         assert_eq!(verdict(&mut connection, receipt(3, true), ACCEPTED), pubrec);
         assert_eq!(hand_on(&mut connection, QoS::ExactlyOnce, 3), pubrec);
+
         let pubcomp = vec![Effect::Send(Outgoing::PubComp(id(3), ReasonCode::Success))];
         assert_eq!(packet(&mut connection, Packet::PubRel(id(3))), pubcomp);
         assert!(matches!(hand_on(&mut connection, QoS::ExactlyOnce, 3)[..], [Effect::Publish { .. }]), "a new message");
@@ -60,19 +62,24 @@ fn a_second_retransmission_without_dup_closes_the_connection() {
         };
         let mut connection = open(protocol);
         again(&mut connection, false);
+
         let pubrec = verdict(&mut connection, receipt(3, true), ACCEPTED);
         for dup in [true, true, false, true] {
             assert_eq!(again(&mut connection, dup), pubrec);
         }
+
         let other = Packet::Publish(Publish { dup: false, ..publish("a", QoS::ExactlyOnce, Some(3)) });
         let mut other_message = other.clone();
         if let Packet::Publish(publish) = &mut other_message {
             Arc::make_mut(&mut publish.message).payload = vec![];
         }
+
         assert_eq!(packet(&mut connection, other_message), pubrec, "another message is not this one again");
         assert_eq!(packet(&mut connection, other), pubrec);
+
         let ending = ended(&again(&mut connection, false));
         assert_eq!(ending.reason, DisconnectReason::ProtocolError);
+
         if protocol == Protocol::V5 {
             assert_eq!(ending.disconnect_packet, DisconnectPacket::Disconnect(ReasonCode::ProtocolError));
         }
@@ -86,11 +93,14 @@ fn mqtt_5_reports_no_matching_subscribers() {
         let code = if protocol == Protocol::V5 { ReasonCode::NoMatchingSubscribers } else { ReasonCode::Success };
         let mut connection = open(protocol);
         hand_on(&mut connection, QoS::AtLeastOnce, 4);
+
         let puback = vec![Effect::Send(Outgoing::PubAck(id(4), code))];
         assert_eq!(verdict(&mut connection, receipt(4, false), nobody), puback);
+
         hand_on(&mut connection, QoS::ExactlyOnce, 5);
         let pubrec = vec![Effect::Send(Outgoing::PubRec(id(5), ReasonCode::Success))];
         assert_eq!(verdict(&mut connection, receipt(5, true), nobody), pubrec);
+
         let pubcomp = vec![Effect::Send(Outgoing::PubComp(id(5), ReasonCode::Success))];
         assert_eq!(packet(&mut connection, Packet::PubRel(id(5))), pubcomp, "the identifier was kept");
     }
@@ -126,8 +136,10 @@ fn a_rejected_publish_is_reported_in_mqtt_5_and_acknowledged_in_mqtt_3() {
             let mut connection = open(protocol);
             let qos = if exactly_once { QoS::ExactlyOnce } else { QoS::AtLeastOnce };
             hand_on(&mut connection, qos, 4);
+
             let ack = if exactly_once { Outgoing::PubRec(id(4), code) } else { Outgoing::PubAck(id(4), code) };
             assert_eq!(verdict(&mut connection, receipt(4, exactly_once), given), vec![Effect::Send(ack)]);
+
             if code != ReasonCode::Success {
                 // A PUBREC with an error ends the handshake: the identifier is free (MQTT 5.0, 4.3.3).
                 assert!(matches!(hand_on(&mut connection, qos, 4)[..], [Effect::Publish { .. }]));
@@ -146,6 +158,7 @@ fn a_failed_mqtt_3_publish_closes_the_connection_and_can_be_retried() {
         ended(&verdict(&mut connection, receipt(4, exactly_once), PublishOutcome::Failed));
         connection.session.detach();
         connection.connection = open(Protocol::V311).connection;
+
         let again = Publish { dup: true, ..publish("a", qos, Some(4)) };
         let effects = packet(&mut connection, Packet::Publish(again));
         assert!(matches!(effects[..], [Effect::Publish { .. }]), "or it would never be answered: {effects:?}");
@@ -179,6 +192,7 @@ fn a_publish_refused_for_a_limit_names_it() {
     let on = |topic: &str| publish(topic, QoS::AtMostOnce, None);
     let mut heavy = on("t");
     Arc::make_mut(&mut heavy.message).payload = vec![0; 4];
+
     for (bad, limit) in [
         (on(&"t".repeat(1025)), Some(ClientLimit::TopicBytes)),
         (on("a/b/c"), Some(ClientLimit::TopicLevels)),
@@ -195,6 +209,7 @@ fn a_publish_refused_for_a_limit_names_it() {
         };
         assert_eq!(got, limit);
     }
+
     let too_large = Event::Undecodable(DecodeFault::TooLarge(Some(Protocol::V5)));
     let effects = open(Protocol::V5).handle(too_large, at(1));
     assert!(matches!(effects[..], [Effect::LimitReached(ClientLimit::PacketBytes), Effect::End(_)]), "{effects:?}");
@@ -219,6 +234,7 @@ fn a_publish_that_breaks_a_rule_ends_the_connection_with_its_code() {
     let deep = "a/".repeat(128);
     let mut null_property = base();
     Arc::make_mut(&mut null_property.message).properties.content_type = Some("\0".into());
+
     let mut odd_response = base();
     Arc::make_mut(&mut odd_response.message).properties.response_topic = Some("+".into());
     for (bad, code) in [

@@ -34,6 +34,7 @@ fn a_full_queue_drops_qos_0_first_and_then_rejects_new_messages() {
     assert_eq!(offer("0a", QoS::AtMostOnce), OfferResult::Queued);
     assert_eq!(offer("1", QoS::AtLeastOnce), OfferResult::Queued);
     assert_eq!(offer("0b", QoS::AtMostOnce), OfferResult::Queued);
+
     assert_eq!(offer("0c", QoS::AtMostOnce), OfferResult::Full);
     assert_eq!(offer("2", QoS::ExactlyOnce), OfferResult::QueuedWithEvictions(1));
     assert_eq!(offer("3", QoS::AtLeastOnce), OfferResult::QueuedWithEvictions(1));
@@ -52,16 +53,21 @@ fn a_half_full_queue_causes_backpressure_only_while_connected() {
         pressures.push(session.online_queue_usage(false).pressure(limits));
     }
     assert_eq!(pressures, [0, 0, 0, 0, 0, 200, 400, 600, 800, 1000, 1000], "QoS 0 makes room");
+
     let few_bytes = QueueLimits { messages: 100, bytes: 1000 };
     assert_eq!(session.online_queue_usage(false).pressure(few_bytes), 320, "10 messages of 66 bytes");
+
     session.detach();
     assert_eq!((session.online_queue_usage(false).pressure(limits), session.message_count()), (0, 10));
+
     session.attach(terms(100));
     assert_eq!(session.online_queue_usage(false).pressure(limits), 1000);
+
     for pressure in [800, 600, 400, 200, 0, 0, 0, 0, 0, 0] {
         session.next_outgoing(at(0));
         assert_eq!(session.online_queue_usage(false).pressure(limits), pressure);
     }
+
     session.offer(delivery("0", QoS::AtMostOnce), limits, at(0));
     assert_eq!(session.online_queue_usage(false).pressure(QueueLimits { messages: 1, bytes: 1 }), 0);
 }
@@ -75,6 +81,7 @@ fn bytes_are_bounded_and_a_large_message_alone_still_passes() {
         large.payload = vec![0; bytes];
         Delivery::new(Arc::new(large), QoS::AtLeastOnce, at(0))
     };
+
     assert_eq!(session.offer(large(1000), limits, at(0)), OfferResult::Queued);
     assert_eq!(session.offer(large(1), limits, at(0)), OfferResult::Full);
     assert_eq!(publishes(&mut session, 0).len(), 1);
@@ -89,10 +96,12 @@ fn in_flight_messages_never_exceed_receive_maximum() {
     for topic in ["1", "2", "3", "4"] {
         session.offer(delivery(topic, QoS::AtLeastOnce), ROOM, at(0));
     }
+
     let sent = publishes(&mut session, 0);
     let ids: Vec<_> = sent.iter().map(|publish| publish.packet_id.unwrap()).collect();
     assert_eq!(ids, [id(1), id(2)]);
     assert!(sent.iter().all(|publish| !publish.dup));
+
     session.discard_oversized(&sent[0]);
     assert_eq!(topics(&mut session, 0), ["3"], "one that cannot be sent gives its place back");
 }
@@ -103,9 +112,11 @@ fn messages_that_begin_to_wait_for_acknowledgements_are_noticed_once() {
     for topic in ["1", "2", "3"] {
         session.offer(delivery(topic, QoS::AtLeastOnce), ROOM, at(0));
     }
+
     assert_eq!(topics(&mut session, 0), ["1"]);
     assert_eq!(topics(&mut session, 0), [""; 0]);
     assert_eq!((session.take_stalls(), session.take_stalls()), (1, 0));
+
     let mut connection = crate::steps::open(rollcall_types::Protocol::V5).connection;
     let puback = Event::Packet(Packet::PubAck(id(1)));
     connection.handle(puback, Some(&mut session), at(0));
@@ -121,10 +132,12 @@ fn queued_messages_expire_and_carry_their_remaining_expiry() {
         message.properties.expiry_s = Some(seconds);
         Delivery::new(Arc::new(message), QoS::AtLeastOnce, at(0))
     };
+
     let mut session = Session::default();
     session.offer(expiring("short", 2), ROOM, at(0));
     session.offer(expiring("long", 10), ROOM, at(0));
     session.attach(terms(10));
+
     let sent = publishes(&mut session, 3500);
     assert_eq!((sent.len(), sent[0].expiry_s), (1, Some(7)));
     assert_eq!((session.take_expired(), session.take_expired()), (1, 0));
@@ -146,12 +159,15 @@ fn topics_get_aliases_up_to_the_clients_maximum_and_the_topic_goes_along_once() 
     // MQTT-3.1.2-26
     let mut session = Session::default();
     session.attach(AttachParams { topic_alias_maximum: 1, ..terms(10) });
+
     for topic in ["a", "b", "a"] {
         session.offer(delivery(topic, QoS::AtMostOnce), ROOM, at(0));
     }
+
     let aliases: Vec<_> =
         publishes(&mut session, 0).iter().map(|sent| sent.alias.map(|alias| (alias.alias, alias.is_new))).collect();
     assert_eq!(aliases, [Some((id(1), true)), None, Some((id(1), false))]);
+
     session.offer(delivery("a", QoS::AtMostOnce), ROOM, at(0));
     session.attach(AttachParams { topic_alias_maximum: 1, ..terms(10) });
     session.offer(delivery("a", QoS::AtMostOnce), ROOM, at(0));
@@ -178,6 +194,7 @@ fn unacknowledged_shared_messages_are_returned_when_the_session_ends() {
         session.offer(shared, ROOM, at(0));
     }
     assert_eq!(topics(&mut session, 0), ["under way"]);
+
     let orphans = session.end();
     let orphans: Vec<_> = orphans.iter().map(|delivery| delivery.message.topic.as_str()).collect();
     assert_eq!(orphans, ["under way", "waits"]);
@@ -193,6 +210,7 @@ fn a_started_qos_2_delivery_is_not_reassigned() {
         session.offer(Delivery { group, ..delivery(topic, QoS::ExactlyOnce) }, ROOM, at(0));
     }
     assert_eq!(topics(&mut session, 0), ["begun"]);
+
     let orphans: Vec<_> = session.end().iter().map(|delivery| delivery.message.topic.clone()).collect();
     assert_eq!(orphans, ["waits"]);
 }

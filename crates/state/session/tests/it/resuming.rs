@@ -23,14 +23,17 @@ fn in_flight_messages_are_resent_first_in_order_with_dup() {
     // MQTT-4.4.0-1, MQTT-4.6.0-1
     let mut machine = open(Protocol::V5);
     machine.session.attach(terms(3));
+
     for (topic, qos) in
         [("1", QoS::AtLeastOnce), ("2", QoS::ExactlyOnce), ("3", QoS::ExactlyOnce), ("4", QoS::AtLeastOnce)]
     {
         machine.session.offer(delivery(topic, qos), ROOM, at(0));
     }
     assert_eq!(all_sent(&mut machine.session).len(), 3);
+
     packet(&mut machine, Packet::PubRec { packet_id: id(2), refused: false });
     machine.session.attach(terms(9));
+
     let again: Vec<_> = all_sent(&mut machine.session);
     let wanted = [("1", true), ("PUBREL 2", false), ("3", true), ("4", false)];
     assert_eq!(again, wanted.map(|(topic, dup)| (topic.to_owned(), dup)));
@@ -40,10 +43,12 @@ fn in_flight_messages_are_resent_first_in_order_with_dup() {
 fn a_smaller_receive_maximum_also_limits_resends() {
     let mut session = Session::default();
     session.attach(terms(3));
+
     for topic in ["1", "2", "3"] {
         session.offer(delivery(topic, QoS::AtLeastOnce), ROOM, at(0));
     }
     assert_eq!(all_sent(&mut session).len(), 3);
+
     session.attach(terms(1));
     assert_eq!(all_sent(&mut session), [("1".to_owned(), true)]);
 }
@@ -53,12 +58,15 @@ fn an_inbound_qos_2_message_is_not_dispatched_again_after_reconnect() {
     let mut first = open(Protocol::V311);
     let twice = || Packet::Publish(publish("a", QoS::ExactlyOnce, Some(5)));
     packet(&mut first, twice());
+
     let receipt = Receipt { packet_id: id(5), exactly_once: true };
     let accepted = PublishOutcome::Accepted { matched: true };
     first.handle(Event::Published { receipt, outcome: accepted }, at(1));
     first.session.detach();
+
     let mut second = Machine { session: first.session, ..open(Protocol::V311) };
     assert_eq!(packet(&mut second, twice()), [Effect::Send(Outgoing::PubRec(id(5), ReasonCode::Success))]);
+
     let known = Effect::Send(Outgoing::PubComp(id(5), ReasonCode::Success));
     assert_eq!(packet(&mut second, Packet::PubRel(id(5))), [known]);
 }
@@ -69,10 +77,12 @@ fn a_publish_result_after_disconnect_is_sent_on_the_next_connection() {
     let twice = || Packet::Publish(publish("a", QoS::ExactlyOnce, Some(5)));
     packet(&mut first, twice());
     first.session.detach();
+
     let mut second = Machine { session: first.session, ..open(Protocol::V5) };
     second.session.attach(terms(9));
     assert_eq!(packet(&mut second, twice()), [], "still being handed on");
     assert!(second.session.finish_late_dispatch(id(5), true));
+
     let pubrec = Outgoing::PubRec(id(5), ReasonCode::Success);
     assert_eq!(second.session.next_outgoing(at(0)), Some(pubrec.clone()));
     assert_eq!(packet(&mut second, twice()), [Effect::Send(pubrec)]);
@@ -137,6 +147,7 @@ impl Client {
                 if qos == QoS::AtLeastOnce || self.held.insert(packet_id) {
                     self.got.push((publish.delivery.message.topic.clone(), qos));
                 }
+
                 match qos {
                     QoS::ExactlyOnce => Packet::PubRec { packet_id, refused: false },
                     _ => Packet::PubAck(packet_id),
@@ -160,6 +171,7 @@ fn exchange(machine: &mut Machine, client: &mut Client, answer_arrives: bool) ->
             machine.session.attach(terms(3));
             return true;
         }
+
         match &packet(machine, answer)[..] {
             [] => return true,
             [Effect::Send(next)] => outgoing = next.clone(),
@@ -175,6 +187,7 @@ proptest! {
     ) {
         let mut machine = open(Protocol::V5);
         machine.session.attach(terms(3));
+
         let mut client = Client::default();
         let mut offered = Vec::new();
         for step in steps {
@@ -193,12 +206,15 @@ proptest! {
                 }
             }
         }
+
         while exchange(&mut machine, &mut client, true) {}
         prop_assert_eq!(machine.session.message_count(), 0);
+
         // First arrivals are in the order of publishing, per QoS and over all; QoS 2 has no second.
         let mut seen = BTreeSet::new();
         let first: Vec<_> = client.got.iter().filter(|got| seen.insert((*got).clone())).cloned().collect();
         prop_assert_eq!(&first, &offered);
+
         let exactly: Vec<_> = client.got.iter().filter(|(_, qos)| *qos == QoS::ExactlyOnce).collect();
         let wanted: Vec<_> = offered.iter().filter(|(_, qos)| *qos == QoS::ExactlyOnce).collect();
         prop_assert_eq!(exactly, wanted);

@@ -14,7 +14,9 @@ fn filters_are_passed_on_in_order_and_those_over_the_limits_are_marked() {
     else {
         panic!("{effects:?}")
     };
+
     assert_eq!(*packet_id, id(1));
+
     let refused: Vec<_> = filters.iter().map(|(_, refused)| *refused).collect();
     assert_eq!(refused, vec![None, Some(ReasonCode::TopicFilterInvalid), None]);
 }
@@ -26,6 +28,7 @@ fn the_answers_become_suback_and_unsuback() {
         SubscribeResult::Granted { qos: QoS::AtLeastOnce, is_new: true },
         SubscribeResult::Refused(ReasonCode::NotAuthorized),
     ];
+
     let effects = connection.handle(
         Event::Subscribed {
             packet_id: id(1),
@@ -36,9 +39,11 @@ fn the_answers_become_suback_and_unsuback() {
         at(1),
     );
     assert_eq!(effects, vec![Effect::Send(Outgoing::SubAck(id(1), answers))]);
+
     let effects =
         packet(&mut connection, Packet::Unsubscribe { packet_id: id(2), filters: vec!["a".into()], user: Vec::new() });
     assert_eq!(effects, vec![Effect::Unsubscribe { packet_id: id(2), filters: vec!["a".into()], user: Vec::new() }]);
+
     let effects =
         connection.handle(Event::Unsubscribed { packet_id: id(2), results: vec![UnsubscribeResult::Removed] }, at(1));
     assert_eq!(effects, vec![Effect::Send(Outgoing::UnsubAck(id(2), vec![UnsubscribeResult::Removed]))]);

@@ -70,12 +70,14 @@ proptest! {
         let mut connection = Machine::new(Limits::default(), 1);
         let mut now = 0;
         let mut ends = 0;
+
         let mut connacks = 0;
         let mut asked = 0;
         for (event, passed) in events {
             now += passed;
             let effects = connection.handle(event, at(now));
             prop_assert!(ends == 0 || effects.is_empty(), "nothing follows the end");
+
             for (place, effect) in effects.iter().enumerate() {
                 match effect {
                     Effect::End(_) => {
@@ -107,6 +109,7 @@ proptest! {
                 let effects = crate::steps::packet(&mut connection, Packet::Publish(sent));
                 let handed_on = matches!(effects[..], [Effect::Publish { .. }]);
                 prop_assert_eq!(handed_on, held.insert(number));
+
                 if handed_on {
                     let receipt = Receipt { packet_id: id(number), exactly_once: true };
                     let outcome = PublishOutcome::Accepted { matched: true };

@@ -16,6 +16,7 @@ fn drain(session: Session, params: AttachParams, times_ms: &[u64]) -> Vec<usize>
     let mut machine = open(Protocol::V311);
     machine.session = session;
     machine.session.attach(params);
+
     let mut sizes = Vec::new();
     for ms in times_ms {
         let sent: Vec<_> = std::iter::from_fn(|| machine.session.next_outgoing(at(*ms))).collect();
@@ -27,6 +28,7 @@ fn drain(session: Session, params: AttachParams, times_ms: &[u64]) -> Vec<usize>
             }
         }
     }
+
     sizes
 }
 
@@ -39,8 +41,10 @@ fn windows_of(params: AttachParams, qos_of: impl Fn(u64) -> QoS, times_ms: &[u64
         in_memory.offer(delivery.clone(), QueueLimits { messages: usize::MAX, bytes: usize::MAX }, at(0));
         with_inbox.enqueue_from_inbox(vec![(number, Some(delivery))], number + 1);
     }
+
     let sizes = drain(in_memory, params, times_ms);
     assert_eq!(drain(with_inbox, params, times_ms), sizes);
+
     sizes
 }
 
@@ -77,6 +81,7 @@ fn the_time_without_an_acknowledgement_starts_at_the_first_send_and_at_each_ackn
     machine.session.attach(adaptive());
     assert!(machine.session.next_outgoing(at(0)).is_none());
     assert_eq!(machine.session.unacknowledged_ms(at(90)), 0);
+
     let ids = [100, 200].map(|ms| {
         let limits = QueueLimits { messages: usize::MAX, bytes: usize::MAX };
         machine.session.offer(delivery("t", QoS::AtLeastOnce), limits, at(ms));
@@ -84,6 +89,7 @@ fn the_time_without_an_acknowledgement_starts_at_the_first_send_and_at_each_ackn
         publish.packet_id.unwrap()
     });
     assert_eq!(machine.session.unacknowledged_ms(at(500)), 400);
+
     for (id, ms, waited) in [(ids[0], 600, 50), (ids[1], 700, 0)] {
         machine.handle(Event::Packet(Packet::PubAck(id)), at(ms));
         assert!(machine.session.next_outgoing(at(ms)).is_none());

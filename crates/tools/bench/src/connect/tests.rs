@@ -27,12 +27,15 @@ async fn broker(code: impl Fn(&str) -> u8 + Clone + Send + Sync + 'static) -> Lo
         async move {
             let mut head = [0; 2];
             stream.read_exact(&mut head).await.unwrap();
+
             let mut rest = vec![0; head[1].into()];
             stream.read_exact(&mut rest).await.unwrap();
+
             let id_bytes = usize::from(u16::from_be_bytes([rest[10], rest[11]]));
             let code = code(std::str::from_utf8(&rest[12..12 + id_bytes]).unwrap());
             let hang_up = code == 200;
             stream.write_all(&[0x20, 2, 0, if hang_up { 0 } else { code }]).await.unwrap();
+
             let mut ignored = Vec::new();
             if !hang_up {
                 let _ = stream.read_to_end(&mut ignored).await;
@@ -55,6 +58,7 @@ async fn every_id_connects_once_and_failures_are_counted_by_their_code() {
         }
     })
     .await;
+
     let report = measure(&arguments(&server, "--count 40 --inflight 8 --id-prefix d --id-digits 0")).await.unwrap();
     assert_eq!(seen.lock().unwrap().len(), 40);
     assert_eq!((report.connected, report.failed), (37, 3));
@@ -84,6 +88,7 @@ async fn serial_connects_never_overlap() {
         async move {
             let now = inside.fetch_add(1, Ordering::SeqCst) + 1;
             peak.fetch_max(now, Ordering::SeqCst);
+
             let mut packet = [0; 512];
             let _ = stream.read(&mut packet).await.unwrap();
             inside.fetch_sub(1, Ordering::SeqCst);
@@ -92,6 +97,7 @@ async fn serial_connects_never_overlap() {
         }
     })
     .await;
+
     let report = measure(&arguments(&server, "--count 10 --serial")).await.unwrap();
     assert_eq!(report.connected, 10);
     assert_eq!(most.load(Ordering::SeqCst), 1);
@@ -125,6 +131,7 @@ async fn a_client_that_subscribes_counts_as_connected_only_after_its_suback() {
         }
     })
     .await;
+
     let more = "--count 3 --id-prefix d --id-digits 0 --subscribe to/{id} --subscribe-qos 1";
     let report = measure(&arguments(&server, more)).await.unwrap();
     assert_eq!((report.connected, report.failures["suback_128"], report.failures["no_suback"]), (1, 1, 1));

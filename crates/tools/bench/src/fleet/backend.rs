@@ -63,6 +63,7 @@ impl Backend {
             }
             None => return None,
         };
+
         Some(format!("missing messages may still be queued, because the backend {cause}"))
     }
 
@@ -82,9 +83,11 @@ impl Backend {
                 Err(ConnectError::Refused(3)) => {}
                 _ => break,
             }
+
             sleep(backoff(failures)).await;
             result = dial(&plan, 0, &self.login()).await;
         }
+
         let connection = result.map_err(|error| format!("cannot connect to --target {target}: {error}"))?;
         self.subscribe(connection).await?.disconnect().await;
         Ok(())
@@ -132,6 +135,7 @@ impl Backend {
             connection = loop {
                 self.last_activity.set(Instant::now());
                 sleep(backoff(0)).await;
+
                 match dial(&self.plan, 0, &self.login().persistent(false)).await {
                     Ok(connection) => break connection,
                     Err(error) if error.is_retryable() => {}
@@ -141,6 +145,7 @@ impl Backend {
                     }
                 }
             };
+
             self.reconnects.set(self.reconnects.get() + 1);
         }
     }
@@ -155,6 +160,7 @@ impl Backend {
                 timeout(self.plan.response_timeout, stream.send(&PINGREQ)).await??;
                 timeout(self.plan.response_timeout, incoming.fill(&mut stream)).await??;
             }
+
             while let Some(frame) = incoming.next_frame()? {
                 if frame.kind == kind::PUBLISH
                     && let Some((qos, packet_id, payload)) = frame.message()
@@ -165,6 +171,7 @@ impl Backend {
                     }
                 }
             }
+
             timeout(self.plan.response_timeout, stream.send(&outgoing)).await??;
             outgoing.clear();
         }
@@ -185,6 +192,7 @@ impl Backend {
             }
             _ => return None,
         }
+
         self.last_activity.set(Instant::now());
         Some(())
     }

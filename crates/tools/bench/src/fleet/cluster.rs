@@ -34,6 +34,7 @@ async fn read<T: DeserializeOwned>(api: &mut Api, method: &str, path: &str, body
 /// Returns the status of the first `devices` devices.
 pub(super) async fn query_status(api: &mut Api, run: &RunId, devices: u32) -> Result<Vec<bool>, Failure> {
     const PATH: &str = "/client-ids/status";
+
     let mut online = Vec::new();
     for first in (0..devices).step_by(STATUS_BATCH as usize) {
         let ids: Vec<String> = (first..devices.min(first + STATUS_BATCH)).map(|number| run.device_id(number)).collect();
@@ -42,6 +43,7 @@ pub(super) async fn query_status(api: &mut Api, run: &RunId, devices: u32) -> Re
         let results = response.results.get(..request.client_ids.len()).ok_or_else(|| unexpected(PATH))?;
         online.extend(results.iter().map(|result| result.online));
     }
+
     Ok(online)
 }
 
@@ -51,6 +53,7 @@ pub(super) async fn check_admin(api: &mut Api, run: &RunId, key: &[u8; 32], devi
     if devices as usize + OTHER_USERS <= SINGLE_USER_DELETIONS_MAX {
         return Ok(());
     }
+
     delete_user_batch(api, &[]).await.map_err(|failure| {
         let cause = failure.messages().join("; ");
         Failure::new(format!("{cause}; users for more than 100 devices need stored format 8, or pass --shared-user"))
@@ -69,11 +72,13 @@ pub(super) async fn create_users(api: &mut Api, run: &RunId, key: &[u8; 32], dev
 
 async fn import(api: &mut Api, names: &[String], key: &[u8; 32], dry_run: bool) -> Result<(), Failure> {
     const PATH: &str = "/api/v1/users";
+
     let user = |name: &String| GivenImportedUser {
         username: name.clone(),
         password: None,
         password_hash: Some(password_hash(key, name)),
     };
+
     let body = json!(GivenUserImport { users: names.iter().map(user).collect(), replace: false, dry_run });
     let response: ImportedUsers = read(api, "POST", PATH, &body.to_string()).await?;
     for (index, name) in names.iter().enumerate() {
@@ -83,6 +88,7 @@ async fn import(api: &mut Api, names: &[String], key: &[u8; 32], dry_run: bool) 
             result => return Err(Failure::new(format!("cannot create the user {name}: {result}"))),
         }
     }
+
     Ok(())
 }
 
@@ -106,6 +112,7 @@ async fn delete_users(api: &mut Api, names: &[String]) -> Result<usize, Failure>
         }
         result?;
     }
+
     Ok(names.len())
 }
 
@@ -138,6 +145,7 @@ async fn list_sorted<T: DeserializeOwned>(
         let path = format!("/api/v1/{collection}?limit={PAGE_SIZE}&after={}", encode_segment(&after));
         let (names, next) = names_of(read(api, "GET", &path, "").await?);
         found.extend(names_with_prefix(names, prefix));
+
         match next.as_deref() {
             Some(next) if next.starts_with(prefix) && next > after.as_str() => next.clone_into(&mut after),
             _ => return Ok(found),
@@ -175,6 +183,7 @@ async fn delete_all(api: &Api, collection: &str, names: &[impl AsRef<str>]) -> R
             Ok(())
         });
     }
+
     tasks.join_all().await.into_iter().collect::<Result<(), Failure>>()?;
     Ok(names.len())
 }

@@ -60,13 +60,16 @@ impl<'a> Coordinator<'a> {
                 self.poll(Phase::Running).await?;
             }
         }
+
         print_stderr("checking the status and the messages of every device");
+
         let check_started = Instant::now();
         let verdict = self.check(status, check_started + timeout).await?;
         let mut failures = verdict.failures();
         failures.extend(self.backend.backlog_warning().filter(|_| verdict.has_missing_messages()));
         failures.extend(connect_s.is_none().then(|| "not all devices connected within --timeout".to_owned()));
         failures.extend(self.totals.first_rejection.clone());
+
         Ok(Report {
             bench: "fleet",
             run: self.plan.run.clone(),
@@ -88,14 +91,17 @@ impl<'a> Coordinator<'a> {
         while self.started.elapsed() < self.plan.start_delay(self.plan.devices) + timeout {
             self.pause().await?;
             self.poll(Phase::Connecting).await?;
+
             if let Some(rejection) = &self.totals.first_rejection {
                 return Err(Failure::new(format!("{rejection}; `rollcall rejections` shows the cause")));
             }
+
             if self.totals.started == self.plan.devices && self.totals.count(&[State::Reconnecting]) == 0 {
                 self.poll(Phase::Running).await?;
                 return Ok(Some(round(self.started.elapsed().as_secs_f64())));
             }
         }
+
         Ok(None)
     }
 
@@ -105,12 +111,14 @@ impl<'a> Coordinator<'a> {
         let mut settled_since = Instant::now();
         loop {
             self.poll(Phase::Checking).await?;
+
             let now = Instant::now();
             let finished = self.totals.count(&[State::FinishedOnline, State::FinishedOffline, State::Rejected]);
             let is_settled = finished == self.plan.devices;
             if !is_settled {
                 settled_since = now;
             }
+
             let idle = settled_since.elapsed().min(self.backend.last_activity.get().elapsed());
             let is_last = now >= deadline || idle >= IDLE_TIMEOUT;
             if is_last || (is_settled && now >= next_check) {
@@ -120,6 +128,7 @@ impl<'a> Coordinator<'a> {
                 }
                 next_check = Instant::now() + CHECK_PAUSE_FACTOR * now.elapsed();
             }
+
             self.pause().await?;
         }
     }
@@ -133,6 +142,7 @@ impl<'a> Coordinator<'a> {
             observed.retained = retained.get(device).copied().flatten();
             observed.retained_unavailable = retained.is_empty();
         }
+
         let after = self.workers.records().await?;
         let records: Vec<_> =
             after.into_iter().zip(before).map(|(after, before)| after.compared_with(before)).collect();
@@ -148,12 +158,14 @@ impl<'a> Coordinator<'a> {
         if devices > 0 {
             left.push(format!("{devices} devices could not delete their sessions and retained messages"));
         }
+
         // A full node accepts the backend only after the devices have disconnected.
         if !is_backend_deleted && let Err(failure) = self.interrupts.guard(self.backend.delete_session()).await? {
             let id = self.plan.run.backend_id();
             let cause = failure.messages().join("; ");
             left.push(format!("cannot delete the session {id}: {cause}"));
         }
+
         if left.is_empty() { Ok(()) } else { Err(Failure::from_messages(left)) }
     }
 
@@ -171,9 +183,11 @@ impl<'a> Coordinator<'a> {
             } else if last_change.elapsed() >= IDLE_TIMEOUT {
                 return Ok(remaining);
             }
+
             if self.is_progress_due() {
                 print_stderr(format_args!("{remaining} sessions left to delete"));
             }
+
             self.pause().await?;
         }
     }
@@ -185,11 +199,13 @@ impl<'a> Coordinator<'a> {
 
     async fn poll(&mut self, phase: Phase) -> Result<(), Failure> {
         self.totals = self.workers.poll(phase).await?;
+
         let now_s = self.started.elapsed().as_secs_f64();
         let reconnecting = self.totals.count(&[State::Reconnecting]);
         if let Some(outage) = self.outages.sample(now_s, self.totals.connections_lost, reconnecting) {
             print_stderr(outage.to_text());
         }
+
         if self.is_progress_due() {
             let line = format!(
                 "{now_s:>5.0} s  online: {}  reconnecting: {reconnecting}  acknowledged: {}  received: {}  {}",
@@ -200,6 +216,7 @@ impl<'a> Coordinator<'a> {
             );
             print_stderr(line.trim_end());
         }
+
         Ok(())
     }
 

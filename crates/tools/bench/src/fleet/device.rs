@@ -84,9 +84,11 @@ impl Device {
             () = self.stay_connected(&mut link) => shared.wait_for(Phase::CleaningUp).await,
             () = shared.wait_for(Phase::CleaningUp) => {}
         }
+
         if let Some(mut link) = link {
             link.disconnect().await;
         }
+
         let was_never_accepted = !self.has_dialed || (self.record.get().state == State::Rejected && !self.was_online);
         if was_never_accepted || self.remove().await {
             self.set_state(State::Removed);
@@ -96,12 +98,14 @@ impl Device {
     async fn stay_connected(&mut self, link: &mut Option<Link>) {
         sleep(self.shared.plan.start_delay(self.number)).await;
         self.has_dialed = true;
+
         let mut failures = 0;
         loop {
             let result = match Link::open(&self.shared.plan, self.number, self.connect_packet()).await {
                 Ok(opened) => self.serve(link.insert(opened)).await,
                 Err(error) => Err(error),
             };
+
             *link = None;
             let is_lost = result.is_err();
             match result {
@@ -115,6 +119,7 @@ impl Device {
                     return self.set_state(State::Rejected);
                 }
             }
+
             if matches!(self.record.get().state, State::Online | State::FinishedOnline) {
                 self.shared.totals.borrow_mut().connections_lost += u64::from(is_lost);
                 if self.shared.plan.ends_offline(self.number) && self.shared.has_reached(Phase::Running) {
@@ -123,6 +128,7 @@ impl Device {
                 self.set_state(if is_lost { State::Reconnecting } else { State::Connecting });
                 failures = 0;
             }
+
             sleep(backoff(failures)).await;
             failures += 1;
         }
@@ -136,9 +142,11 @@ impl Device {
             let record = self.record.get();
             self.record.set(DeviceRecord { sessions_lost: record.sessions_lost + 1, ..record });
         }
+
         link.subscribe(&plan.run.topic("command", self.number)).await?;
         link.publish(self.status(ONLINE)).await?;
         self.record_connect();
+
         let ends_offline = plan.ends_offline(self.number);
         let churn_at = plan.churn.filter(|_| !ends_offline).map(jittered);
         let keep_alive = Duration::from_secs(plan.keep_alive_s.into());
@@ -150,6 +158,7 @@ impl Device {
                 () = shared.wait_for(Phase::Checking) => break,
                 () = sleep_until(wake_at) => {}
             }
+
             if wake_at == self.next_message {
                 self.publish_next(link).await?;
             } else if wake_at == ping_at {
@@ -162,13 +171,16 @@ impl Device {
                 return Ok(());
             }
         }
+
         if ends_offline {
             return Ok(());
         }
+
         loop {
             // The first ping shows that the connection is not half-open.
             link.ping().await?;
             self.set_state(State::FinishedOnline);
+
             let ping_at = link.last_sent + keep_alive;
             tokio::select! {
                 error = link.closed() => return Err(error),
@@ -183,6 +195,7 @@ impl Device {
         let mut payload = vec![0; plan.payload_bytes];
         payload.iter_mut().zip(record.acknowledged.to_be_bytes()).for_each(|(to, byte)| *to = byte);
         link.publish(Publish::new(&plan.run.topic("data", self.number), payload)).await?;
+
         self.record.set(DeviceRecord { acknowledged: record.acknowledged + 1, ..record });
         self.shared.totals.borrow_mut().acknowledged += 1;
         self.next_message = jittered(plan.interval);
@@ -200,12 +213,14 @@ impl Device {
                 link.disconnect().await;
                 Ok(())
             };
+
             match attempt.await {
                 Ok(()) => return true,
                 Err(LinkError::Permanent(_)) => break,
                 Err(LinkError::Temporary(_)) => sleep(backoff(failures)).await,
             }
         }
+
         false
     }
 

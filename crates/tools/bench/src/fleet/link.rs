@@ -52,6 +52,7 @@ fn connection_lost() -> LinkError {
 pub(super) async fn dial(plan: &Plan, client: u32, connect: &Connect) -> Result<MqttConnection, ConnectError> {
     let mut targets = plan.targets.clone();
     targets.shuffle(&mut rand::rng());
+
     let mut result = Err(ConnectError::Closed);
     for target in targets {
         let source = match plan.sources.len() {
@@ -59,10 +60,12 @@ pub(super) async fn dial(plan: &Plan, client: u32, connect: &Connect) -> Result<
             count => Some(plan.sources[client as usize % count]),
         };
         result = MqttConnection::open(target.endpoint(), source, connect, Instant::now() + plan.response_timeout).await;
+
         if !matches!(result, Err(ConnectError::Tcp(_))) {
             break;
         }
     }
+
     result
 }
 
@@ -80,8 +83,10 @@ impl Link {
         let connection = dial(plan, client, &connect).await?;
         let session_present = connection.session_present();
         let stream = connection.into_stream();
+
         // Dropping the link resets the connection, which leaves no port in TIME_WAIT.
         stream.set_zero_linger().map_err(|_| connection_lost())?;
+
         let version = connect.version;
         let response_timeout = plan.response_timeout;
         Ok(Link { stream, unread: Vec::new(), version, response_timeout, last_sent: Instant::now(), session_present })
@@ -139,6 +144,7 @@ impl Link {
                     return Ok(packet);
                 }
             }
+
             if self.unread.len() > UNREAD_BYTES_MAX || !matches!(self.stream.read_buf(&mut self.unread).await, Ok(1..))
             {
                 return Err(connection_lost());

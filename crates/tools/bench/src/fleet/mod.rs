@@ -74,13 +74,16 @@ async fn plan(arguments: &FleetArguments) -> Result<Plan, Failure> {
             "creating the devices' users needs a --user with the role admin; or pass --shared-user",
         ));
     };
+
     let mut targets = Vec::new();
     for target in &arguments.target {
         targets.push(Server::mqtt(target, &arguments.tls).await?);
     }
+
     for source in &arguments.source_address {
         TcpListener::bind((*source, 0)).map_err(|error| Failure::io(format!("--source-address {source}"), &error))?;
     }
+
     Ok(Plan {
         run: RunId::random(),
         credentials,
@@ -122,33 +125,39 @@ impl<'a> Run<'a> {
         let mut status =
             Api::new("--status-url", &arguments.status_url, &arguments.tls, arguments.account.authorization()?).await?;
         let mut admin = admin_api(arguments).await?;
+
         for target in &plan.targets {
             let opened = timeout(plan.response_timeout, TcpStream::connect(target.address())).await;
             let opened = opened.unwrap_or_else(|elapsed| Err(elapsed.into()));
             opened.map_err(|error| Failure::io(format!("cannot connect to --target {target}"), &error))?;
         }
+
         cluster::query_status(&mut status, &plan.run, 1).await?;
         if let Credentials::PerDevice(key) = &plan.credentials {
             cluster::check_admin(&mut admin, &plan.run, key, plan.devices).await?;
         }
+
         Ok(Run { arguments, plan, processes, status, admin, interrupts: Interrupts::listen()?, has_stored_data: false })
     }
 
     async fn execute(mut self) -> Result<(), Failure> {
         let run = self.plan.run.clone();
         print_stderr(format_args!("run {run}: starting {} devices", self.plan.devices));
+
         let mut result = self.rehearse().await;
         if !self.arguments.keep && !self.arguments.shared_user {
             print_stderr("deleting the users");
             let deleted = self.interrupts.guard(cluster::delete_run(&mut self.admin, &run)).await.flatten();
             self.has_stored_data = !report_cleanup(deleted);
         }
+
         if self.has_stored_data {
             print_stderr(format_args!("to delete the run's data, use `rollcall bench fleet --clean-up {run}`"));
             if !self.arguments.keep {
                 result = result.and(Err(Failure::new("the verdict passed, but the cleanup is incomplete")));
             }
         }
+
         result
     }
 
@@ -159,11 +168,14 @@ impl<'a> Run<'a> {
                 self.has_stored_data = true;
                 cluster::create_users(&mut self.admin, &self.plan.run, key, self.plan.devices).await?;
             }
+
             for target in &self.plan.targets {
                 backend.check_target(target).await?;
             }
+
             Ok(())
         };
+
         self.interrupts.guard(steps).await?
     }
 
@@ -172,8 +184,10 @@ impl<'a> Run<'a> {
         let backend = Rc::new(Backend::new(&self.plan));
         self.provision(&backend).await?;
         self.has_stored_data = true;
+
         let mut receiver = JoinSet::new();
         receiver.spawn_local(Rc::clone(&backend).run(backend.create_session().await?));
+
         let workers = Workers::start(&self.plan, self.processes).await?;
         let mut coordinator = Coordinator::new(&self.plan, &backend, &mut self.interrupts, workers);
         let report =
@@ -182,11 +196,13 @@ impl<'a> Run<'a> {
             print_report(&report, arguments.json, Report::to_text)?;
             if report.passed { Ok(()) } else { Err(Failure::from_messages(report.failures)) }
         });
+
         receiver.shutdown().await;
         if !arguments.keep {
             print_stderr("deleting the sessions and retained messages");
             self.has_stored_data = !report_cleanup(coordinator.remove_clients().await);
         }
+
         result
     }
 }

@@ -38,6 +38,7 @@ impl Outages {
             let new = Outage { at_s: round(now_s), connections_lost: 0, recovery_s: None };
             self.current.get_or_insert(new).connections_lost += lost;
         }
+
         let mut outage = self.current.take_if(|_| reconnecting == 0)?;
         outage.recovery_s = Some(round((now_s - outage.at_s).max(0.0)));
         self.ended.push(outage);
@@ -64,6 +65,7 @@ mod tests {
         for (now_s, lost, reconnecting) in [(1.0, 0, 0), (2.0, 10, 10), (3.0, 12, 1)] {
             assert_eq!(outages.sample(now_s, lost, reconnecting), None);
         }
+
         let first = Outage { at_s: 2.0, connections_lost: 12, recovery_s: Some(3.5) };
         assert_eq!(outages.sample(5.5, 12, 0), Some(first));
         assert_eq!(outages.sample(6.0, 12, 0), None);

@@ -77,9 +77,11 @@ impl Totals {
         self.connects += other.connects;
         self.connections_lost += other.connections_lost;
         self.acknowledged += other.acknowledged;
+
         for (name, count) in other.errors {
             *self.errors.entry(name).or_default() += count;
         }
+
         self.first_rejection = self.first_rejection.take().or(other.first_rejection);
     }
 }

@@ -33,15 +33,18 @@ impl Report {
             ("messages", format!("{acknowledged} acknowledged, {duplicates} duplicates")),
         ];
         rows.extend(self.outages.iter().map(|outage| ("outage", outage.to_text())));
+
         if !self.errors.is_empty() {
             rows.push(("retried errors", format_connect_errors(&self.errors)));
         }
+
         rows.push(("final check", format!("{online} online and {offline} offline, in {:.1} s", self.check_s)));
         for (name, violations) in self.verdict.checks() {
             let ids: Vec<String> = violations.examples.iter().map(|device| self.run.device_id(*device)).collect();
             let examples = if ids.is_empty() { String::new() } else { format!(" (see {})", ids.join(", ")) };
             rows.push((name, format!("{}{examples}", violations.count)));
         }
+
         rows.push(("verdict", if self.passed { "passed" } else { "FAILED" }.to_owned()));
         rows.iter().map(|(name, value)| format!("{name:<23}{value}\n")).collect()
     }

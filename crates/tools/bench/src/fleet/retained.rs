@@ -24,6 +24,7 @@ async fn receive_all(plan: &Plan, statuses: &mut Vec<Option<bool>>) -> Result<()
     link.subscribe(&format!("{prefix}+")).await?;
     statuses.resize(plan.devices as usize, None);
     let mut missing = statuses.len();
+
     // Live messages do not extend the wait, because reconnecting devices can send them indefinitely.
     let mut last_retained = Instant::now();
     while missing > 0 && last_retained.elapsed() < plan.response_timeout {
@@ -35,6 +36,7 @@ async fn receive_all(plan: &Plan, statuses: &mut Vec<Option<bool>>) -> Result<()
             last_retained = Instant::now();
         }
     }
+
     link.disconnect().await;
     Ok(())
 }

@@ -87,6 +87,7 @@ impl Verdict {
             verdict.lost.add(number, observed.missing_below(device.acknowledged));
             verdict.reordered.add(number, observed.reordered);
             verdict.sessions_lost.add(number, device.sessions_lost);
+
             let online = match device.state {
                 State::Online | State::FinishedOnline => true,
                 State::FinishedOffline => false,
@@ -96,16 +97,19 @@ impl Verdict {
                     continue;
                 }
             };
+
             verdict.online += u32::from(online);
             verdict.offline += u32::from(!online);
             verdict.wrong_status_topic.add(number, observed.online != Some(online));
             verdict
                 .wrong_retained_status
                 .add(number, !observed.retained_unavailable && observed.retained != Some(online));
+
             let reported = queried.get(number as usize);
             verdict.wrong_status_query.add(number, reported == Some(&!online));
             verdict.status_unavailable.add(number, reported.is_none() || observed.retained_unavailable);
         }
+
         verdict
     }
 

@@ -46,6 +46,7 @@ pub(super) fn process_count(devices: u32, requested: Option<u32>, file_limit: Op
             "{devices} devices do not fit into {count} processes of {limit} open files; raise ulimit -n or --processes"
         )));
     }
+
     Ok(count)
 }
 
@@ -89,19 +90,23 @@ impl Channel {
 pub(super) async fn serve() -> io::Result<()> {
     open_files::raise_limit();
     let socket = net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+
     // Fails for a terminal, which must not be made non-blocking.
     socket.local_addr()?;
+
     let mut channel = Channel::new(socket)?;
     let Assignment { plan, first, step } = channel.receive().await?;
     let numbers = (first..plan.devices).step_by(step as usize);
     let shared = Rc::new(Shared::new(plan));
     let mut tasks = JoinSet::new();
+
     let mut records = Vec::new();
     for number in numbers {
         let device = Device::new(Rc::clone(&shared), number);
         records.push(Rc::clone(&device.record));
         tasks.spawn_local(device.run());
     }
+
     while let Ok(request) = channel.receive().await {
         match request {
             Request::Poll(phase) => {
@@ -112,6 +117,7 @@ pub(super) async fn serve() -> io::Result<()> {
             Request::Records => channel.send(&records).await?,
         }
     }
+
     tasks.shutdown().await;
     Ok(())
 }
@@ -133,6 +139,7 @@ impl Worker {
             // Ctrl-C must reach only the parent, which still needs the devices for the verdict.
             .process_group(0)
             .spawn()?;
+
         let mut worker = Worker { process, channel };
         worker.channel.send(assignment).await?;
         Ok(worker)

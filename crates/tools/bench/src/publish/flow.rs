@@ -92,6 +92,7 @@ impl Shared {
                 sent.saturating_sub(acknowledged),
             )
         };
+
         self.publisher_counters.iter().map(of).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
     }
 
@@ -130,11 +131,14 @@ mod tests {
             Shared::new((now, now, now), 2, (3, 16), (1, 64, PayloadFormat::Binary), Latencies::new().unwrap());
         let flow = &shared.publisher_counters[1];
         assert_eq!(shared.available_window(flow), 16);
+
         flow.sent.store(16, Relaxed);
         flow.delivered.store(16 * 3 - 1, Relaxed);
         assert_eq!((shared.available_window(flow), shared.outstanding()), (0, (1, 16)));
+
         flow.acknowledged.store(4, Relaxed);
         assert_eq!((shared.available_window(flow), shared.outstanding()), (4, (1, 12)));
+
         let mut payload = [0; 64];
         let due = now + Duration::from_micros(5);
         shared.write_header(&mut payload, due, 1);

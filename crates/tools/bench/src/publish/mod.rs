@@ -91,6 +91,7 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
             "{connections} connections need more open files than the limit allows; raise it with ulimit -n"
         )));
     }
+
     let payload_bytes = arguments.payload_bytes as usize;
     let payload_format = if arguments.json_payload { PayloadFormat::Json } else { PayloadFormat::Binary };
     let bytes_min = payload_format.bytes_min();
@@ -99,13 +100,16 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
             "--payload-bytes must be at least {bytes_min}: each payload carries a timestamp and a publisher number"
         )));
     }
+
     let to = Server::mqtt(&arguments.target, &arguments.tls).await?;
     let from = match &arguments.subscribe_target {
         Some(target) => Server::mqtt(target, &arguments.tls).await?,
         None => to.clone(),
     };
+
     // Messages queued by an aborted earlier run would otherwise be counted in this run.
     delete_sessions(arguments, &plan, (&to, &from)).await?;
+
     let clean = !arguments.persistent;
     let is_v5 = arguments.subscriber_mqtt_version == 5 || arguments.condition.is_some();
     let version = if is_v5 { Version::V5 } else { Version::V311 };
@@ -116,6 +120,7 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
         subscribe(arguments, &mut connection, version, filter).await?;
         subscribers.push(connection.into_stream());
     }
+
     let mut publishers = Vec::with_capacity(plan.publishers as usize);
     for number in 0..plan.publishers {
         let connection =
@@ -133,30 +138,38 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
         (arguments.qos, payload_bytes, payload_format),
         Latencies::new()?,
     ));
+
     let (stop, stopped) = watch::channel(false);
     let mut running = JoinSet::new();
     for stream in subscribers {
         running.spawn(tasks::run_subscriber(Arc::clone(&shared), version, stream, stopped.clone()));
     }
+
     for (number, stream) in (0..).zip(publishers) {
         let topic = format!("{}/{number}", arguments.topic_prefix);
         let schedule = arguments.rate.map(|rate| publisher_schedule(begin, rate, number, plan.publishers));
         running.spawn(tasks::run_publisher(Arc::clone(&shared), number, topic, schedule, stream, stopped.clone()));
     }
+
     let pids = &arguments.measured.server_pid;
     sleep_until(measured_from.into()).await;
+
     let own_before = Usage::own_cpu_us();
     let servers_before = Usage::of_processes(pids)?;
     show_progress(&shared, arguments.duration_s, &mut running).await?;
     let own = Usage::own_cpu_us() - own_before;
     let servers = Usage::of_processes(pids)? - servers_before;
     let missing = wait_for_in_flight(&shared).await;
+
     // The send cannot fail, because the channel's receiver `stopped` still exists.
     let _ = stop.send(true);
+
     while let Some(ended) = running.join_next().await {
         ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
     }
+
     delete_sessions(arguments, &plan, (&to, &from)).await?;
+
     let measured = shared.delivery_stats();
     let each = |us: u64| if measured.deliveries == 0 { 0.0 } else { round(us as f64 / measured.deliveries as f64) };
     Ok(Report {
@@ -207,6 +220,7 @@ async fn delete_sessions(
             }
         }
     }
+
     Ok(())
 }
 
@@ -219,6 +233,7 @@ async fn connect_client(
     clean: bool,
 ) -> Result<MqttConnection, Failure> {
     let client_id = format!("{}-{name}", arguments.topic_prefix.replace('/', "-"));
+
     // Keep-alive is disabled, so clients need not send pings and idle clients use no CPU time.
     let connect = Connect::new(version, &client_id)
         .keep_alive(0)
@@ -253,6 +268,7 @@ async fn show_progress(
     let bar = progress::bar(duration_s.into(), "s");
     let mut ticks = interval(progress::REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
     loop {
         tokio::select! {
             () = sleep_until(shared.end.into()) => break,
@@ -262,6 +278,7 @@ async fn show_progress(
             _ = ticks.tick(), if !bar.is_hidden() => bar.set_position(shared.warm_up_end.elapsed().as_secs()),
         }
     }
+
     bar.finish_and_clear();
     Ok(())
 }

@@ -64,6 +64,7 @@ mod tests {
     #[test]
     fn a_json_payload_has_the_requested_size_a_temperature_and_its_header() {
         assert_eq!(Json.bytes_min(), 47, "the help text states this size");
+
         let header = [0, 1, 2, 3, 4, 5, 6, 7, 0x8f, 0xa0, 0xcd, 0xff];
         for bytes in [Json.bytes_min(), 64] {
             let mut payload = Json.blank(bytes);

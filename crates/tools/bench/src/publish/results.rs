@@ -50,13 +50,16 @@ impl Report {
             self.mode.replace('_', " "),
             self.latency.to_line()
         );
+
         if (self.missing, self.unacknowledged) != (0, 0) {
             text.push_str(&format!("missing  {} deliveries, {} acknowledgements\n", self.missing, self.unacknowledged));
         }
+
         text.push_str(&format!("client   {:.2} us of CPU time per delivery\n", self.client_cpu_us_per_delivery));
         if let Some(cpu_us) = self.server_cpu_us_per_delivery {
             text.push_str(&format!("servers  {cpu_us:.2} us of CPU time per delivery\n"));
         }
+
         text
     }
 }

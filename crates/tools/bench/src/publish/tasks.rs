@@ -33,6 +33,7 @@ pub(super) async fn run_subscriber(
 ) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::io("a subscriber's connection failed", &error);
     let mut frames = Frames::default();
+
     let mut answers = Vec::new();
     let mut latencies = Latencies::new()?;
     let mut deliveries = 0;
@@ -42,6 +43,7 @@ pub(super) async fn run_subscriber(
             filled = frames.fill(&mut stream) => filled.map_err(failed)?,
             _ = stopped.wait_for(|stop| *stop) => break,
         }
+
         let now = Instant::now();
         let counts = now >= shared.warm_up_end && now < shared.end;
         while let Some(packet) = frames.next_frame().map_err(failed)? {
@@ -54,9 +56,11 @@ pub(super) async fn run_subscriber(
                         1 => frames::acknowledge(&mut answers, PUBACK, id),
                         _ => frames::acknowledge(&mut answers, PUBREC, id),
                     }
+
                     let Some((due, flow)) = shared.parse_header(payload) else { continue };
                     flow.delivered.fetch_add(1, Relaxed);
                     flow.progressed.notify_one();
+
                     if counts {
                         deliveries += 1;
                         latencies.record(now.saturating_duration_since(due));
@@ -66,11 +70,13 @@ pub(super) async fn run_subscriber(
                 _ => {}
             }
         }
+
         if !answers.is_empty() {
             stream.send(&answers).await.map_err(failed)?;
             answers.clear();
         }
     }
+
     let mut measured = shared.delivery_stats();
     measured.deliveries += deliveries;
     measured.latencies.merge(&latencies);
@@ -135,6 +141,7 @@ async fn read_acknowledgements(
                 _ => {}
             }
         }
+
         flow.progressed.notify_one();
     }
 }
@@ -150,16 +157,19 @@ async fn send_messages(
     let failed = |error: io::Error| Failure::io("a publisher's connection failed", &error);
     let flow = &shared.publisher_counters[publisher as usize];
     let timer = PreciseTimer::new()?;
+
     let mut payload = shared.payload_format.blank(shared.payload_bytes);
     let mut bytes = Vec::new();
     let mut due_next = schedule.as_ref().map(Schedule::take_slot);
     loop {
         std::mem::swap(&mut bytes, &mut releases.lock().unwrap_or_else(PoisonError::into_inner));
+
         let now = Instant::now();
         let mut room = if now < shared.end { WRITE_BATCH } else { 0 };
         if due_next.is_none() {
             room = room.min(shared.available_window(flow));
         }
+
         for _ in 0..room {
             let due = match (&schedule, due_next) {
                 (Some(schedule), Some(due)) if due <= now => {
@@ -169,18 +179,22 @@ async fn send_messages(
                 (Some(_), _) => break,
                 (None, _) => now,
             };
+
             shared.write_header(&mut payload, due, publisher);
             let number = flow.sent.fetch_add(1, Relaxed);
+
             // Packet identifiers cycle through 1 to 65 535.
             let packet_id = (number % 65_535 + 1) as u16;
             frames::publish(&mut bytes, topic, shared.qos, packet_id, &payload);
         }
+
         if !bytes.is_empty() {
             write.write_all(&bytes).await.map_err(failed)?;
             write.flush().await.map_err(failed)?;
             bytes.clear();
             continue;
         }
+
         match due_next.filter(|due| *due < shared.end && now < shared.end) {
             Some(due) => {
                 tokio::select! {

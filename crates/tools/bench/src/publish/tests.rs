@@ -49,6 +49,7 @@ async fn broker(loses: Option<usize>) -> LoopbackServer {
                     }
                 }
             };
+
             let reading = async {
                 let mut frames = Frames::default();
                 while frames.fill(&mut read).await.is_ok() {
@@ -74,6 +75,7 @@ async fn broker(loses: Option<usize>) -> LoopbackServer {
                                         }
                                     }
                                 }
+
                                 match qos {
                                     0 => {}
                                     1 => frames::acknowledge(&mut answer, PUBACK, id),
@@ -84,12 +86,14 @@ async fn broker(loses: Option<usize>) -> LoopbackServer {
                             PUBREC => frames::acknowledge(&mut answer, PUBREL, packet.id()),
                             _ => {}
                         }
+
                         if !answer.is_empty() {
                             to_client.try_send(answer).unwrap();
                         }
                     }
                 }
             };
+
             tokio::select! {
                 () = writing => {}
                 () = reading => {}
@@ -152,6 +156,7 @@ async fn a_downgraded_qos_aborts_the_measurement() {
         }
     })
     .await;
+
     let failure = measure(&arguments(&server, "--clients 1 --qos 1")).await.unwrap_err();
     assert!(format!("{failure:?}").contains("SUBACK code 128"), "{failure:?}");
 }
@@ -203,6 +208,7 @@ async fn mqtt_5_subscribers_measure_json_payloads_with_and_without_a_condition()
         assert!(report.deliveries > 0 && report.latency.count == report.deliveries, "{report:?}");
         assert_eq!((report.missing, report.subscriber_mqtt_version), (0, 5));
     };
+
     tokio::join!(
         check("--where payload.temp>30", &[("$where", "payload.temp>30")]),
         check("--subscriber-mqtt-version 5", &[])

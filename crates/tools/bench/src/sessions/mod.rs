@@ -50,6 +50,7 @@ async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> 
     for target in &arguments.target {
         targets.push(Server::mqtt(target, &arguments.tls).await?);
     }
+
     let sessions = Arc::new(Sessions {
         targets,
         ids: IdSpace::new(&arguments.ids, count.into()),
@@ -59,6 +60,7 @@ async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> 
         password: arguments.password.clone(),
         step_timeout: Duration::from_millis(arguments.timeout_ms),
     });
+
     let begin = Instant::now();
     let before = Usage::of_processes(pids)?;
     let bar = progress::bar(count.into(), "sessions");
@@ -67,11 +69,14 @@ async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> 
         let numbers = (first..count).step_by(arguments.inflight as usize).map(u64::from);
         workers.spawn(run_worker(Arc::clone(&sessions), step, numbers, bar.clone()));
     }
+
     let mut latencies = Latencies::new()?;
     while let Some(ended) = workers.join_next().await {
         latencies.merge(&ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??);
     }
+
     bar.finish_and_clear();
+
     let used = Usage::of_processes(pids)? - before;
     let each = |amount: f64| (!pids.is_empty()).then(|| round(amount / f64::from(count)));
     Ok(Report {
@@ -107,6 +112,7 @@ async fn run_worker(
         latencies.record(begin.elapsed());
         bar.inc(1);
     }
+
     Ok(latencies)
 }
 
@@ -117,9 +123,11 @@ impl Report {
             "{sessions} sessions and {messages} messages in {duration_s:.2} s\nsession  {}\n",
             latency.to_line()
         );
+
         if let Some((cpu_us, bytes)) = self.server_cpu_us_per_session.zip(self.server_rss_growth_bytes_per_session) {
             text.push_str(&format!("servers  {cpu_us:.2} us of CPU time and {bytes:.0} bytes per session\n"));
         }
+
         text
     }
 }

@@ -66,6 +66,7 @@ impl Sessions {
                 Err(error) if error.is_retryable() && again < deadline => sleep_until(again).await,
                 Err(error) => return Err(io::Error::other(format!("cannot connect to {target}: {error}"))),
             }
+
             turn += 1;
         }
     }
@@ -73,6 +74,7 @@ impl Sessions {
     async fn queue(&self, stream: &mut Stream, topic: &str) -> io::Result<()> {
         let mut frames = Frames::default();
         let mut bytes = Vec::new();
+
         let mut payload = vec![0; self.payload_bytes];
         let mut sent = 0_u16;
         let mut acknowledged = 0_u16;
@@ -82,12 +84,15 @@ impl Sessions {
                 sent += 1;
                 frames::publish(&mut bytes, topic, 1, sent, &payload);
             }
+
             stream.send(&std::mem::take(&mut bytes)).await?;
             frames.fill(stream).await?;
+
             while let Some(packet) = frames.next_frame()? {
                 acknowledged = acknowledged.saturating_add((packet.kind == PUBACK).into());
             }
         }
+
         Ok(())
     }
 
@@ -104,17 +109,21 @@ impl Sessions {
                         "expected message number {due}, but received a different message"
                     )));
                 }
+
                 frames::acknowledge(&mut answers, PUBACK, id);
                 due += 1;
             }
+
             stream.send(&std::mem::take(&mut answers)).await?;
         }
+
         disconnect(stream).await
     }
 }
 
 async fn subscribe(mut stream: Stream, topic: &str) -> io::Result<()> {
     stream.send(&mqtt::subscribe(Version::V311, 1, &[(topic, 1)])).await?;
+
     let mut answer = [0; 5];
     stream.read_exact(&mut answer).await?;
     match answer {

@@ -41,6 +41,7 @@ async fn codes_and_bodies_are_counted_and_all_ids_are_asked() {
         }
     })
     .await;
+
     let report = measure(&arguments(&server, "--connections 4 --duration 1s --warm-up 50ms --ids 3")).await.unwrap();
     assert_eq!(seen.lock().unwrap().len(), 3);
     assert!(report.answers > 100, "{report:?}");
@@ -63,10 +64,12 @@ async fn the_ids_of_batches_are_counted_one_by_one() {
                 length = line.strip_prefix("Content-Length: ").map_or(length, |rest| rest.trim().parse().unwrap());
                 line.clear();
             }
+
             let mut body = vec![0; length];
             if length == 0 || read.read_exact(&mut body).await.is_err() {
                 return;
             }
+
             let ids = body.windows(5).filter(|window| *window == b"\"VIN0").count();
             let said = "{\"online\":true},{\"online\":false},".repeat(ids / 2);
             if write.write_all(response("200 OK", &said).as_bytes()).await.is_err() {
@@ -75,6 +78,7 @@ async fn the_ids_of_batches_are_counted_one_by_one() {
         }
     })
     .await;
+
     let report = measure(&arguments(&server, "--connections 2 --duration 1s --warm-up 0ms --batch 10")).await.unwrap();
     assert!(report.answers > 20 && report.errors.is_empty(), "{report:?}");
     assert_eq!(report.bodies["true"], report.answers * 5);
@@ -108,6 +112,7 @@ async fn a_stall_adds_latency_to_every_query_due_during_it() {
         }
     })
     .await;
+
     let report = measure(&arguments(&server, "--connections 1 --duration 2s --warm-up 0ms --rate 1000")).await.unwrap();
     assert_eq!(report.latency.count, 2_000, "{report:?}");
     assert_eq!(report.answers + report.not_started, 2_000);
@@ -124,6 +129,7 @@ async fn unsent_queries_record_their_wait_time() {
         response("200 OK", "true")
     })
     .await;
+
     let report = measure(&arguments(&server, "--connections 1 --duration 1s --warm-up 0ms --rate 100")).await.unwrap();
     assert_eq!(report.answers + report.not_started, 100, "{report:?}");
     assert!(report.not_started >= 97, "{report:?}");

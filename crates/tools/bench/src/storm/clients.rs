@@ -86,6 +86,7 @@ impl Clients {
             last_reconnect_at: None,
             lost: 0,
         };
+
         Ok(Clients {
             devices,
             handshakes: Semaphore::new(inflight as usize),
@@ -105,18 +106,21 @@ impl Clients {
         if fate == DropBehavior::StaysConnected {
             return self.hold_until_finished(connection, phase).await;
         }
+
         // The wait cannot fail, because the channel's sender outlives all clients.
         let dropped = async { drop(phase.wait_for(|phase| *phase != Phase::Connecting).await) };
         if !connection.keep_alive_until(dropped).await {
             self.tally().lost += 1;
             drop(phase.wait_for(|phase| *phase != Phase::Connecting).await);
         }
+
         // The reset can fail if the broker has already closed the connection.
         let _ = connection.reset();
         let Phase::Dropped(at) = *phase.borrow() else { return };
         if fate == DropBehavior::StaysOffline {
             return;
         }
+
         let Some(connection) = self.connect(number, |tally| &mut tally.reconnects).await else { return };
         {
             let mut tally = self.tally();
@@ -124,6 +128,7 @@ impl Clients {
             tally.recovery_times.record(now - at);
             tally.last_reconnect_at = tally.last_reconnect_at.max(Some(now));
         }
+
         self.count_changed.notify_one();
         self.hold_until_finished(connection, phase).await;
     }
@@ -155,16 +160,19 @@ impl Clients {
                     Err(error) => error,
                 }
             };
+
             {
                 let mut tally = self.tally();
                 let round = round(&mut tally);
                 *round.failed_attempts.entry(error.name()).or_default() += 1;
+
                 if !error.is_retryable() {
                     round.given_up += 1;
                     self.count_changed.notify_one();
                     return None;
                 }
             }
+
             sleep(self.retry_delay()).await;
         }
     }

@@ -32,6 +32,7 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) fn run(arguments: &BenchStormArguments) -> Result<(), Failure> {
     let report = runtime::run(arguments.measured.threads, measure(arguments))?;
     super::report::print_report(&report, arguments.measured.json, Report::to_text)?;
+
     let within = arguments.within_s;
     match (&report.returned, &report.status) {
         (Some(ReconnectReport { all_back_s: None, back, .. }), _) => {
@@ -63,10 +64,12 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
             (true, false) => DropBehavior::Reconnects,
             (true, true) => DropBehavior::StaysOffline,
         };
+
         let clients = Arc::clone(&clients);
         let phase = phase.clone();
         tasks.spawn(async move { clients.run_client(number, fate, phase).await });
     }
+
     let arrived = || clients.tally().initial_connects.completed();
     wait_for_count(count, within, &progress::bar(count, "connected"), arrived, || clients.count_changed.notified())
         .await;
@@ -76,12 +79,15 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
         true => Some(StatusPoller::start(arguments, if arguments.stay_away { dropped } else { count }).await?),
         false => None,
     };
+
     if asks {
         sleep(POLL_BEFORE_DROP).await;
     }
+
     let pids = &arguments.measured.server_pid;
     let servers_before = Usage::of_processes(pids)?;
     let dropped_at = Instant::now();
+
     // The send cannot fail, because the channel's receiver `phase` still exists.
     let _ = phase_sender.send(Phase::Dropped(dropped_at));
     let all_offline_at = match &questions {
@@ -99,19 +105,23 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
                 || clients.count_changed.notified(),
             )
             .await;
+
             None
         }
     };
+
     let servers = Usage::of_processes(pids)? - servers_before;
     let back = {
         let tally = clients.tally();
         tally.last_reconnect_at.filter(|_| tally.reconnects.connected == dropped)
     };
+
     let status = match questions {
         Some(questions) => {
             if !arguments.stay_away {
                 sleep(POLL_AFTER_RECOVERY).await;
             }
+
             let asked = (arguments.status_url.clone(), arguments.status_rate.get(), arguments.status_connections);
             let moments = StormTimeline {
                 dropped_at,
@@ -119,10 +129,12 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
                 all_offline_at,
                 stay_offline: arguments.stay_away,
             };
+
             Some(StatusQueryReport::new(asked, &questions.finish().await?, moments)?)
         }
         None => None,
     };
+
     let lost = clients.tally().lost;
     let _ = phase_sender.send(Phase::Finished);
     join_clients(tasks).await?;
@@ -141,6 +153,7 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
         given_up: tally.reconnects.given_up,
         server_cpu_us_per_return: (!pids.is_empty()).then(|| per_return(servers.cpu_us)),
     };
+
     Ok(Report {
         bench: "storm",
         targets: arguments.target.clone(),
@@ -168,16 +181,19 @@ async fn wait_for_count<Moved: Future<Output = ()>>(
     let end = Instant::now() + within;
     let mut ticks = interval(progress::REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
     let reached = loop {
         if count() >= goal {
             break Some(Instant::now());
         }
+
         tokio::select! {
             () = moved() => {}
             () = sleep_until(end.into()) => break None,
             _ = ticks.tick(), if !bar.is_hidden() => bar.set_position(count()),
         }
     };
+
     bar.finish_and_clear();
     reached
 }

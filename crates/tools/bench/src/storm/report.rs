@@ -95,11 +95,13 @@ impl StatusQueryReport {
         let split = questions.partition_point(|query| query.scheduled_at < moments.dropped_at);
         let (before, after) = questions.split_at(split);
         let mut worst_half_second_p99_us = 0.0_f64;
+
         let stretch =
             |query: &QueryRecord| (query.scheduled_at - moments.dropped_at).as_nanos() / LATENCY_WINDOW.as_nanos();
         for questions in after.chunk_by(|one, next| stretch(one) == stretch(next)) {
             worst_half_second_p99_us = worst_half_second_p99_us.max(summary(questions)?.p99_us);
         }
+
         let mut errors = BTreeMap::new();
         for query in questions {
             let name = match query.outcome {
@@ -109,12 +111,14 @@ impl StatusQueryReport {
             };
             *errors.entry(name).or_default() += 1;
         }
+
         let since = |moment: Instant| round(moment.saturating_duration_since(moments.dropped_at).as_secs_f64());
         let said = |query: &&QueryRecord, online| query.outcome == Outcome::Online(online);
         let last_true = after.iter().filter(|q| said(q, true)).map(|query| query.scheduled_at + query.latency).max();
         let when_back = moments
             .all_reconnected_at
             .map(|back| after.iter().filter(|q| q.scheduled_at > back && said(q, false)).count() as u64);
+
         Ok(StatusQueryReport {
             urls,
             rate_per_s,
@@ -145,15 +149,19 @@ impl Report {
                 Some(after) => format!("all {dropped} clients reconnected {after:.3} s after the drop\n"),
                 None => format!("{} of {dropped} clients reconnected\n", returned.back),
             });
+
             text.push_str(&format!("back     {}\n", returned.back_after.to_line()));
             text.push_str(&format!("CONNACK  {}\n", returned.connack.to_line()));
+
             if returned.refused_tries > 0 {
                 text.push_str(&format!("refused  {}\n", format_connect_errors(&returned.refused)));
             }
+
             if let Some(cpu_us) = returned.server_cpu_us_per_return {
                 text.push_str(&format!("servers  {cpu_us:.2} us of CPU time per reconnect\n"));
             }
         }
+
         if let Some(asked) = &self.status {
             if let Some(last_true) = asked.last_true_s {
                 text.push_str(&match asked.all_false_s {
@@ -165,22 +173,27 @@ impl Report {
                     None => format!("some dropped clients were still reported online {last_true:.3} s after they were dropped\n"),
                 });
             }
+
             text.push_str(&format!("before   {}\n", asked.before.to_line()));
             text.push_str(&format!("after    {}\n", asked.after.to_line()));
             text.push_str(&format!(
                 "worst    p99 {:.3} ms in a half-second window\n",
                 asked.worst_half_second_p99_us / 1_000.0
             ));
+
             if !asked.errors.is_empty() {
                 text.push_str(&format!("errors   {}\n", format_counts(&asked.errors)));
             }
+
             if let Some(wrong @ 1..) = asked.false_when_back {
                 text.push_str(&format!("wrong    {wrong} responses were `false` after all clients had reconnected\n"));
             }
         }
+
         if self.lost > 0 {
             text.push_str(&format!("lost     {} connections were closed unexpectedly\n", self.lost));
         }
+
         text
     }
 }
@@ -198,6 +211,7 @@ mod tests {
             latency: Duration::from_millis(latency_ms),
             outcome,
         };
+
         let questions = [
             question(0, 1, Outcome::Online(true)),
             question(1_000, 40, Outcome::Online(true)),
@@ -205,12 +219,14 @@ mod tests {
             question(1_600, 300, Outcome::HttpError(503)),
             question(1_900, 5, Outcome::Online(false)),
         ];
+
         let moments = StormTimeline {
             dropped_at: at(1_000),
             all_reconnected_at: Some(at(1_500)),
             all_offline_at: Some(at(1_905)),
             stay_offline: true,
         };
+
         let asked = StatusQueryReport::new((Vec::new(), 10, 1), &questions, moments).unwrap();
         assert_eq!((asked.before.count, asked.after.count), (1, 4));
         assert!((299e3..301e3).contains(&asked.worst_half_second_p99_us), "{asked:?}");

@@ -84,6 +84,7 @@ impl StatusPoller {
             body: None,
             authorization: authorization.as_deref(),
         };
+
         let mut targets = Vec::with_capacity(arguments.status_url.len());
         for url in &arguments.status_url {
             let url = HttpUrl::parse(url)?;
@@ -92,6 +93,7 @@ impl StatusPoller {
                 template: RequestTemplate::new(&url, wanted)?,
             });
         }
+
         let shared = Arc::new(Shared {
             targets,
             ids: IdSpace::new(&arguments.ids, count),
@@ -103,11 +105,13 @@ impl StatusPoller {
             }),
             count_changed: Notify::new(),
         });
+
         let (stop, stopped) = watch::channel(false);
         let mut tasks = JoinSet::new();
         for number in 0..arguments.status_connections {
             tasks.spawn(run_connection(Arc::clone(&shared), number, stopped.clone()));
         }
+
         Ok(StatusPoller { shared, tasks, stop })
     }
 
@@ -124,12 +128,14 @@ impl StatusPoller {
     /// Stops polling, waits for responses in flight, and returns all queries sorted by scheduled time.
     pub(super) async fn finish(mut self) -> Result<Vec<QueryRecord>, Failure> {
         let end = Instant::now();
+
         // The send fails only if all tasks have already exited.
         let _ = self.stop.send(true);
         let mut questions = Vec::new();
         while let Some(ended) = self.tasks.join_next().await {
             questions.extend(ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??);
         }
+
         // Record each scheduled query that was never sent as having waited until polling stopped. Omitting it would
         // hide the worst part of a server stall.
         questions.extend(self.shared.schedule.remaining_slots(end).filter_map(|due| unsent_query(due, end)));
@@ -158,6 +164,7 @@ async fn run_connection(
     let target = &shared.targets[number as usize % shared.targets.len()];
     let timer = PreciseTimer::new()?;
     let mut connection = None;
+
     let mut request = Vec::with_capacity(512);
     let mut scratch = Vec::new();
     let mut questions = Vec::new();
@@ -171,8 +178,10 @@ async fn run_connection(
             }
             slept = timer.sleep_until(scheduled_at) => slept?,
         }
+
         let place = shared.next.fetch_add(1, Relaxed) % shared.ids.count();
         target.template.render(&shared.ids, place, &mut request, &mut scratch);
+
         let outcome = send_query(&mut connection, &target.server, &request).await;
         questions.push(QueryRecord { scheduled_at, latency: scheduled_at.elapsed(), outcome });
         if let Outcome::Online(online) = outcome {
@@ -191,6 +200,7 @@ async fn send_query(connection: &mut Option<HttpConnection>, server: &Server, re
         let response = link.exchange(request, deadline).await?;
         Ok::<_, ExchangeError>((response.status, BodyStatus::from_body(response.body)))
     };
+
     match answered.await {
         Ok((200, BodyStatus::True)) => Outcome::Online(true),
         Ok((200, BodyStatus::False)) => Outcome::Online(false),

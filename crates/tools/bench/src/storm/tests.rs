@@ -38,8 +38,10 @@ fn arguments(broker: &LoopbackServer, more: &str) -> BenchStormArguments {
 async fn connect(stream: &mut TcpStream) -> (String, u8) {
     let mut head = [0; 2];
     stream.read_exact(&mut head).await.unwrap();
+
     let mut rest = vec![0; head[1].into()];
     stream.read_exact(&mut rest).await.unwrap();
+
     let level = rest[6];
     let id = &rest[if level == 5 { 11 } else { 10 }..];
     let length = usize::from(u16::from_be_bytes([id[0], id[1]]));
@@ -58,29 +60,37 @@ async fn broker(world: &World, code: impl Fn(&str, u32) -> u8 + Clone + Send + S
                 seen.handshakes += 1;
                 seen.most_handshakes = seen.most_handshakes.max(seen.handshakes);
             }
+
             let (id, level) = connect(&mut stream).await;
             let (code, nth) = {
                 let mut seen = world.lock().unwrap();
                 seen.handshakes -= 1;
+
                 let nth = seen.connects.entry(id.clone()).or_default();
                 *nth += 1;
+
                 let nth = *nth;
                 let code = code(&id, nth);
                 if code == 0 {
                     seen.online.insert(id.clone(), nth);
                 }
+
                 (code, nth)
             };
+
             let connack: &[u8] = if level == 5 { &[0x20, 3, 0, code, 0] } else { &[0x20, 2, 0, code] };
             stream.write_all(connack).await.unwrap();
+
             if code != 0 {
                 return;
             }
+
             let ended = stream.read(&mut [0; 64]).await;
             let mut seen = world.lock().unwrap();
             if seen.online.get(&id) == Some(&nth) {
                 seen.online.remove(&id);
             }
+
             seen.resets += u32::from(ended.is_err_and(|error| error.kind() == ErrorKind::ConnectionReset));
         }
     })
@@ -103,6 +113,7 @@ async fn status(world: &World) -> LoopbackServer {
 #[tokio::test]
 async fn all_dropped_clients_reconnect_despite_a_busy_broker() {
     let world = World::default();
+
     // The second CONNECT is the first one after the drop.
     let broker = broker(&world, |id, nth| if id <= "VIN0000010" && (2..=3).contains(&nth) { 3 } else { 0 }).await;
     let status = status(&world).await;
@@ -111,11 +122,14 @@ async fn all_dropped_clients_reconnect_despite_a_busy_broker() {
     let returned = report.returned.unwrap();
     assert_eq!((returned.back, returned.given_up, returned.refused_tries), (40, 0, 20), "{returned:?}");
     assert_eq!((returned.refused["connack_3"], returned.connack.count, returned.back_after.count), (20, 40, 40));
+
     let all_back_s = returned.all_back_s.unwrap();
     assert!(all_back_s > 0.0 && (all_back_s * 1e6 - returned.back_after.max_us).abs() < 10_000.0, "{returned:?}");
+
     let asked = report.status.unwrap();
     assert!(asked.before.count > 100 && asked.after.count > 100, "{asked:?}");
     assert_eq!((asked.errors.len(), asked.false_when_back, asked.all_false_s), (0, Some(0), None), "{asked:?}");
+
     let seen = world.lock().unwrap();
     assert_eq!((report.lost, seen.resets), (0, 40));
     assert!(seen.most_handshakes <= 4, "{}", seen.most_handshakes);
@@ -130,9 +144,11 @@ async fn dropped_clients_reconnect_only_after_all_are_reported_offline() {
     let report = measure(&arguments(&broker, &more)).await.unwrap();
     let asked = report.status.unwrap();
     assert!(report.returned.is_none() && report.dropped == 10);
+
     let last_true_s = asked.last_true_s.unwrap();
     let all_false_s = asked.all_false_s.unwrap();
     assert!(last_true_s <= all_false_s && all_false_s < 10.0, "{asked:?}");
+
     let seen = world.lock().unwrap();
     assert_eq!((seen.resets, seen.connects.values().sum::<u32>(), report.lost), (10, 40, 0));
 }
@@ -148,9 +164,11 @@ async fn mqtt_5_clients_retry_when_busy_but_not_when_rejected() {
         _ => 0,
     })
     .await;
+
     let report = measure(&arguments(&broker, "--count 5 --mqtt-version 5")).await.unwrap();
     let returned = report.returned.unwrap();
     assert_eq!((returned.back, returned.given_up, returned.all_back_s), (4, 1, None), "{returned:?}");
+
     let codes: Vec<&str> = returned.refused.keys().map(String::as_str).collect();
     assert_eq!(codes, ["connack_135", "connack_136", "connack_137", "connack_151"]);
 }

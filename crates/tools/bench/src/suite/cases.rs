@@ -67,12 +67,14 @@ pub(super) struct Case {
 pub(super) fn all(sizes: &[u16]) -> Vec<Case> {
     use Figure::{Cpu, CpuBeyondIdle, GeneratorCpu, IdleCpu, Latency, NodeMemory, Rate, RouteMemory};
     use Shape::{FanIn, FanOut, Pairs};
+
     let [one, three] =
         [1, 3].map(|nodes| Layout { nodes, partitions: None, has_summary: false, has_device_users: false });
     let compared =
         |name: &str, layout, load, figures| Case { name: name.to_owned(), layout, load, figures, has_peers: true };
     let persistent = |shape, rate| Load::Publish { shape, qos: 1, persistent: true, rate };
     let clean = |shape, qos, rate| Load::Publish { shape, qos, persistent: false, rate };
+
     let full_load: &[Figure] = &[Rate, Cpu, GeneratorCpu];
     let connecting = Load::Connect { subscribe: false };
     let mut cases = vec![
@@ -97,6 +99,7 @@ pub(super) fn all(sizes: &[u16]) -> Vec<Case> {
         compared("persistent QoS 1, 50 to one, shared", three, persistent(FanIn, None), &[Rate, Cpu]),
         compared("connects, 100 in flight", three, connecting, &[Rate, Cpu]),
     ];
+
     let own = |name: &str, layout: Layout, load, figures| Case {
         name: format!("{name}, {layout}"),
         layout,
@@ -104,8 +107,10 @@ pub(super) fn all(sizes: &[u16]) -> Vec<Case> {
         figures,
         has_peers: false,
     };
+
     let subscribing = Load::Connect { subscribe: true };
     cases.push(own("connect and subscribe", three, subscribing, &[Rate, CpuBeyondIdle]));
+
     let largest = sizes.iter().max().map(|nodes| Layout { nodes: *nodes, ..three });
     let larger = sizes.iter().map(|nodes| Layout { nodes: *nodes, ..three }).filter(|layout| *layout != three);
     let partitioned = [three].into_iter().chain(largest.filter(|largest| *largest != three));
@@ -117,10 +122,12 @@ pub(super) fn all(sizes: &[u16]) -> Vec<Case> {
             cases.push(own("subscriptions of another node", layout, Load::Subscriptions, &[RouteMemory]));
         }
     }
+
     if let Some(layout) = largest.map(|layout| Layout { has_summary: true, ..layout }) {
         cases.push(own("connect and subscribe", layout, subscribing, &[Rate, CpuBeyondIdle]));
         cases.push(own("subscriptions of another node", layout, Load::Subscriptions, &[RouteMemory]));
     }
+
     cases
 }
 

@@ -41,10 +41,12 @@ impl Measurer {
         if matches!(case.load, Load::Connect { .. } | Load::Subscriptions) {
             self.log_in_everywhere(deployment).await?;
         }
+
         let needs_idle_cpu = case.figures.contains(&Figure::CpuBeyondIdle) && deployment.idle_cpu_us.is_none();
         if needs_idle_cpu {
             self.measure_idle(deployment).await?;
         }
+
         let sample = match case.load {
             Load::Idle => self.measure_idle(deployment).await,
             Load::Subscriptions => self.measure_route_memory(deployment, case).await,
@@ -53,6 +55,7 @@ impl Measurer {
                 read_report(&report, deployment.idle_cpu_us.unwrap_or_default())
             }
         };
+
         deployment.processes.check_running().and(sample)
     }
 
@@ -70,6 +73,7 @@ impl Measurer {
         let before = Usage::of_processes(&deployment.pids)?;
         let start = Instant::now();
         sleep(Duration::from_secs(u64::from(self.duration_s * IDLE_DURATION_FACTOR))).await;
+
         let after = Usage::of_processes(&deployment.pids)?;
         let nodes = deployment.pids.len() as f64;
         let cpu_us = (after - before).cpu_us as f64 / start.elapsed().as_secs_f64();
@@ -90,8 +94,10 @@ impl Measurer {
             }
             sleep(MEMORY_SAMPLE_INTERVAL).await;
         }
+
         read_report(&load.report().await?, 0.0)?;
         growth.sort_unstable();
+
         let bytes = growth.get(growth.len() / 4).copied().unwrap_or_default();
         Ok([(Figure::RouteMemory, bytes as f64 / f64::from(SUBSCRIPTIONS))].into())
     }
@@ -155,14 +161,17 @@ fn read_report(report: &Value, idle_cpu_us: f64) -> Result<Sample, Failure> {
         Some("connect") => ("connects", "connect", "connack", count(&report["failed"])),
         _ => ("deliveries", "delivery", "latency", count(&report["missing"]) + count(&report["unacknowledged"])),
     };
+
     let rate = report[format!("{operations}_per_s")].as_f64().filter(|rate| *rate > 0.0);
     let cpu_us = report[format!("server_cpu_us_per_{operation}")].as_f64();
     let (0, Some(rate), Some(cpu_us), Some(p50_us)) = (failed, rate, cpu_us, report[latency]["p50_us"].as_f64()) else {
         return Err(Failure::new(format!("{failed} {operations} failed or did not arrive in time")));
     };
+
     if let Some(wanted) = report["rate_per_s"].as_f64().filter(|wanted| rate < wanted * FIXED_RATE_SHARE_MIN) {
         return Err(Failure::new(format!("overloaded: {rate:.0} of {wanted} {operations} per second")));
     }
+
     let generator_cpu_us = report[format!("client_cpu_us_per_{operation}")].as_f64().unwrap_or_default();
     let beyond_idle = cpu_us - idle_cpu_us / rate;
     Ok([
@@ -189,8 +198,10 @@ mod tests {
         let sample = read_report(&report, 20_000.0).unwrap();
         assert_eq!((sample[&Figure::CpuBeyondIdle], sample[&Figure::Latency]), (30.0, 0.4));
         assert_eq!(sample[&Figure::GeneratorCpu], 20.0);
+
         report["rate_per_s"] = 2000.into();
         assert!(read_report(&report, 0.0).unwrap_err().messages()[0].starts_with("overloaded"));
+
         report["codes"] = json!({"200": 7, "503": 3});
         assert!(read_report(&report, 0.0).unwrap_err().messages()[0].starts_with("3 answers failed"));
     }

@@ -29,12 +29,16 @@ pub(crate) fn run(arguments: &BenchSuiteArguments) -> Result<(), Failure> {
         let names: Vec<&str> = cases.iter().map(|case| case.name.as_str()).collect();
         return Err(Failure::new(format!("--only {text:?} matches none of the cases: {}", names.join("; "))));
     }
+
     cases.retain(|case| arguments.only.is_empty() || arguments.only.iter().any(|text| case.name.contains(text)));
     let parent = arguments.data_dir.clone().unwrap_or_else(std::env::temp_dir);
+
     // Fails early if the directory is not writable.
     drop(Processes::new(&parent)?);
+
     let measurer = Measurer { program, duration_s: arguments.duration_s };
     let mut results = Results::default();
+
     // A signal drops the rounds, which stops the servers and deletes their files.
     let is_complete = runtime::run(1, async {
         tokio::select! {
@@ -43,8 +47,10 @@ pub(crate) fn run(arguments: &BenchSuiteArguments) -> Result<(), Failure> {
             () = run_rounds(arguments.rounds, &parent, &subjects, &cases, &measurer, &mut results) => Ok(true),
         }
     })?;
+
     let names: Vec<&str> = subjects.iter().map(Subject::name).collect();
     output::print(results.to_markdown(&cases, &names))?;
+
     match (is_complete, results.failures_of(subjects::THIS_PROGRAM)) {
         (false, _) => Err(Failure::new("interrupted; the table has only the finished measurements")),
         (true, 0) => Ok(()),
@@ -96,9 +102,11 @@ async fn run_cases(
             Ok(deployment) => measurer.measure(deployment, case).await,
             Err(failure) => Err(Failure::from_messages(failure.messages().to_vec())),
         };
+
         if let Err(failure) = &sample {
             output::print_stderr(format_args!("{}: {}: {}", subject.name(), case.name, failure.messages().join("; ")));
         }
+
         results.record(case, subject.name(), sample.ok());
     }
 }

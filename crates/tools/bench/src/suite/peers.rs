@@ -40,6 +40,7 @@ pub(super) async fn start_flashmq(
          listen {{\nprotocol mqtt\ninet_protocol ip4\ninet4_bind_address 127.0.0.1\nport {}\ntcp_nodelay true\n}}\n",
         mqtt[0].port()
     );
+
     let config = processes.write("flashmq.conf", &config)?;
     let pid = processes.spawn("flashmq", Command::new(program).arg("--config-file").arg(config))?;
     let login = layout.has_device_users.then_some(LOGIN);
@@ -58,6 +59,7 @@ pub(super) async fn start_mosquitto(
         "listener {} 127.0.0.1\n{access}set_tcp_nodelay true\nmax_queued_messages 65535\nlog_type error\n",
         mqtt[0].port()
     );
+
     let config = processes.write("mosquitto.conf", &config)?;
     let pid = processes.spawn("mosquitto", Command::new(program).arg("-c").arg(config))?;
     let login = layout.has_device_users.then_some(LOGIN);
@@ -77,6 +79,7 @@ fn access_settings(processes: &Processes, layout: Layout, key: &str) -> Result<S
 pub(super) async fn start_nats(program: &Path, mut processes: Processes, nodes: u16) -> Result<Deployment, Failure> {
     let mqtt = processes.addresses(nodes)?;
     let clients = processes.addresses(nodes)?;
+
     let routes = processes.addresses(nodes)?;
     let all_routes = routes.iter().map(|route| format!("\"nats://{route}\"")).collect::<Vec<_>>().join(", ");
     let mut pids = Vec::new();
@@ -86,6 +89,7 @@ pub(super) async fn start_nats(program: &Path, mut processes: Processes, nodes: 
             1 => String::new(),
             _ => format!("cluster {{ name: bench, listen: \"{}\", routes: [{all_routes}] }}\n", routes[node]),
         };
+
         let config = format!(
             "server_name: {name}\nlisten: \"{}\"\njetstream {{ store_dir: {name} }}\n{cluster}\
              mqtt {{ listen: \"{}\", stream_replicas: {nodes}, max_ack_pending: 1000 }}\n",
@@ -94,6 +98,7 @@ pub(super) async fn start_nats(program: &Path, mut processes: Processes, nodes: 
         let config = processes.write(&format!("{name}.conf"), &config)?;
         pids.push(processes.spawn(&name, Command::new(program).arg("-c").arg(config))?);
     }
+
     wait_for_mqtt(Deployment::new(processes, pids, mqtt)).await
 }
 
@@ -106,16 +111,19 @@ pub(super) async fn start_rabbitmq(
     let mqtt = processes.addresses(nodes)?;
     let distribution = processes.addresses(nodes)?;
     let epmd = processes.addresses(1)?[0];
+
     // Erlang would start its name server as a daemon, which outlives the suite.
     let name_server = find_in_path("epmd").ok_or_else(|| Failure::new("Erlang's epmd is not in PATH"))?;
     let port = epmd.port().to_string();
     processes.spawn("epmd", Command::new(name_server).args(["-address", "127.0.0.1", "-port", &port]))?;
     processes.wait_until("epmd", async || TcpStream::connect(epmd).await.is_ok()).await?;
+
     let member = |node| format!("cluster_formation.classic_config.nodes.{node} = rabbit{node}@localhost\n");
     let plugins = processes.write("plugins", "[rabbitmq_mqtt].\n")?;
     let mut pids = Vec::new();
     for node in 0..usize::from(nodes) {
         let name = format!("rabbit{}", node + 1);
+
         // A node waits minutes for listed members that do not run yet.
         let members: String = (1..=node + 1).map(member).collect();
         let config = format!(
@@ -124,6 +132,7 @@ pub(super) async fn start_rabbitmq(
              cluster_formation.peer_discovery_backend = classic_config\n{members}",
             mqtt[node]
         );
+
         let config = processes.write(&format!("{name}.conf"), &config)?;
         let pid_file = processes.path(&format!("{name}.pid"));
         let mut command = Command::new(program);
@@ -131,14 +140,18 @@ pub(super) async fn start_rabbitmq(
         command.env("RABBITMQ_NODENAME", format!("{name}@localhost")).env("RABBITMQ_CONFIG_FILE", config);
         command.env("RABBITMQ_DIST_PORT", distribution[node].port().to_string()).env("RABBITMQ_PID_FILE", &pid_file);
         command.env("RABBITMQ_MNESIA_BASE", processes.path(&name)).env("RABBITMQ_LOG_BASE", processes.path(&name));
+
         // Without busy waiting, which would count as CPU time.
         command.env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "+sbwt none +sbwtdcpu none +sbwtdio none");
         processes.spawn(&name, command.env("RABBITMQ_ENABLED_PLUGINS_FILE", &plugins))?;
+
         // Nodes that start together may each bootstrap a cluster.
         processes.wait_until(&name, async || accepts_login(mqtt[node], Some(RABBITMQ_LOGIN)).await).await?;
+
         let pid = fs::read_to_string(&pid_file).ok().and_then(|text| text.trim().parse().ok());
         pids.push(pid.ok_or_else(|| Failure::new(format!("{name} has not written its process id")))?);
     }
+
     Ok(Deployment { login: Some(RABBITMQ_LOGIN), ..Deployment::new(processes, pids, mqtt) })
 }
 

@@ -59,6 +59,7 @@ impl Processes {
         let failed = |error| Failure::io(format_args!("cannot start {program}"), &error);
         let log = File::create(self.path(&format!("{name}.log"))).map_err(failed)?;
         command.stdin(Stdio::piped()).stdout(log.try_clone().map_err(failed)?).stderr(log);
+
         // In a group of its own, so that the children of a start script are killed with it.
         let child = command.current_dir(self.folder.path()).process_group(0).spawn().map_err(failed)?;
         let pid = child.id();
@@ -77,6 +78,7 @@ impl Processes {
             }
             tokio::time::sleep(START_POLL_INTERVAL).await;
         }
+
         Ok(())
     }
 
@@ -109,6 +111,7 @@ impl Drop for Processes {
                 let _exited = kill_process_group(Pid::from_child(child), Signal::KILL);
             }
         }
+
         for (_, child) in &mut self.children {
             let _exited = child.wait();
         }

@@ -44,6 +44,7 @@ impl Subject {
         if let Some(path) = &arguments.baseline {
             subjects.push(Subject { kind: Kind::Baseline, program: resolve("--baseline", path)? });
         }
+
         let flashmq = arguments.flashmq.as_deref().map(|path| resolve("--flashmq", path)).transpose()?;
         let peers = [
             (Kind::BareHttp, "bare_server"),
@@ -52,17 +53,20 @@ impl Subject {
             (Kind::Nats, "nats-server"),
             (Kind::RabbitMq, "rabbitmq-server"),
         ];
+
         for (kind, name) in peers.into_iter().filter(|_| !arguments.no_peers) {
             let example = Some(program.with_file_name("examples").join(name)).filter(|path| path.is_file());
             let (given, hint) = match kind {
                 Kind::FlashMq => (flashmq.clone(), "; pass its path with --flashmq"),
                 _ => (None, ""),
             };
+
             match given.or(example).or_else(|| find_in_path(name)) {
                 Some(program) => subjects.push(Subject { kind, program }),
                 None => output::print_stderr(format_args!("{name} is not in PATH, so it is not measured{hint}")),
             }
         }
+
         Ok(subjects)
     }
 
@@ -126,10 +130,12 @@ async fn start_rollcall(program: &Path, mut processes: Processes, layout: Layout
     let mqtt = processes.addresses(nodes)?;
     let http = processes.addresses(nodes)?;
     let admin = processes.addresses(nodes)?;
+
     let mesh = processes.addresses(nodes)?;
     let seeds: Value = mesh.iter().map(ToString::to_string).collect();
     let partitions = layout.partitions.map(|count| format!("partitions = {count}\n")).unwrap_or_default();
     let summary = if layout.has_summary { "route_summaries = [\"cmd/#\"]\n" } else { "" };
+
     let role = if layout.has_device_users { "admin" } else { "viewer" };
     let (username, password) = LOGIN;
     let mut pids = Vec::new();
@@ -143,13 +149,16 @@ async fn start_rollcall(program: &Path, mut processes: Processes, layout: Layout
              [[auth.bootstrap_users]]\nusername = \"{username}\"\npassword = \"{password}\"\nrole = \"{role}\"\n",
             mqtt[node], http[node], admin[node], mesh[node]
         );
+
         let config = processes.write(&format!("{name}.toml"), &config)?;
         let mut command = rollcall_command(program);
         pids.push(processes.spawn(&name, command.args(["server", "--stop-with-stdin", "--config"]).arg(config))?);
     }
+
     for &address in &admin {
         processes.wait_until("the cluster", async || responds_ok(address, "/readyz").await).await?;
     }
+
     if layout.has_device_users {
         users::import(admin[0]).await?;
         for &address in &mqtt {
@@ -157,5 +166,6 @@ async fn start_rollcall(program: &Path, mut processes: Processes, layout: Layout
             processes.wait_until("the last user", is_replicated).await?;
         }
     }
+
     Ok(Deployment { http, login: Some(LOGIN), ..Deployment::new(processes, pids, mqtt) })
 }

@@ -27,6 +27,7 @@ impl Results {
         if subjects.is_empty() {
             return String::new();
         }
+
         let mut table =
             format!("| case | figure | {} |\n|---|---|{}\n", subjects.join(" | "), "---|".repeat(subjects.len()));
         for case in cases {
@@ -36,6 +37,7 @@ impl Results {
                 table += &format!("| {name} | {} | {} |\n", figure.unit(), cells.join(" | "));
             }
         }
+
         table
     }
 
@@ -43,14 +45,17 @@ impl Results {
         let Some(samples) = self.0.get(&(case.name.clone(), subject.to_owned())) else { return String::new() };
         let mut values: Vec<f64> = samples.iter().filter_map(|sample| sample.as_ref()?.get(&figure).copied()).collect();
         values.sort_by(f64::total_cmp);
+
         let (Some(low), Some(high)) = (values.first(), values.last()) else { return "failed".to_owned() };
         let mut cell = rounded((values[(values.len() - 1) / 2] + values[values.len() / 2]) / 2.0);
         if values.len() > 1 {
             cell += &format!(" [{}-{}]", rounded(*low), rounded(*high));
         }
+
         if values.len() < samples.len() {
             cell += &format!(", {} failed", samples.len() - values.len());
         }
+
         cell
     }
 }
@@ -80,11 +85,14 @@ mod tests {
     fn a_cell_has_the_median_the_range_and_the_failures() {
         let mut cases = cases::all(&[]);
         cases.retain(|case| case.figures == [Figure::Rate]);
+
         let mut results = Results::default();
         assert_eq!(results.to_markdown(&cases, &["one"]), "", "a table without columns is not valid Markdown");
+
         for rate in [Some(69_049.0), None, Some(1_234_567.0), Some(999.7)] {
             results.record(&cases[0], "one", rate.map(|rate| [(Figure::Rate, rate)].into()));
         }
+
         results.record(&cases[0], "two", None);
         assert_eq!(
             results.to_markdown(&cases, &["one", "not installed", "two"]),

@@ -26,6 +26,7 @@ pub(super) async fn import(admin: SocketAddr) -> Result<(), Failure> {
     let urls = [format!("http://{admin}")];
     let login = basic(LOGIN.0, LOGIN.1);
     let mut api = Api::new("the admin port", &urls, &TlsArguments::default(), Some(login)).await?;
+
     let mut users = devices_and(LAST_IMPORTED)
         .map(|(username, hash)| GivenImportedUser { username, password: None, password_hash: Some(hash) })
         .peekable();
@@ -34,6 +35,7 @@ pub(super) async fn import(admin: SocketAddr) -> Result<(), Failure> {
         let body = json!(GivenUserImport { users, replace: false, dry_run: false });
         api.call("POST", "/api/v1/users", &body.to_string()).await?;
     }
+
     Ok(())
 }
 

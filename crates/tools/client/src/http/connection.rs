@@ -61,10 +61,12 @@ impl HttpConnection {
             tcp.set_nodelay(true)?;
             target.handshake(tcp).await
         };
+
         let stream = timeout_at(deadline.into(), connect)
             .await
             .map_err(|_| ExchangeError::Timeout)?
             .map_err(ExchangeError::Connect)?;
+
         Ok(HttpConnection {
             stream,
             buffer: vec![0; BUFFER_BYTES],
@@ -88,7 +90,9 @@ impl HttpConnection {
         if !was_usable {
             return Err(ExchangeError::Closed);
         }
+
         self.send(request, deadline).await?;
+
         let mut filled = 0;
         let mut searched = 0;
         let mut head = None;
@@ -97,6 +101,7 @@ impl HttpConnection {
                 head = parse_head(&self.buffer[..filled], searched).map_err(|_| ExchangeError::Malformed)?;
                 searched = filled;
             }
+
             if let Some(head) = head {
                 let (complete, end) = match head.body {
                     BodyEnd::Length(length) => {
@@ -110,18 +115,22 @@ impl HttpConnection {
                     }
                     BodyEnd::Close => (false, filled),
                 };
+
                 if complete {
                     if filled > end {
                         return Err(ExchangeError::Malformed);
                     }
+
                     self.usable = head.keep_alive;
                     let body = match head.body {
                         BodyEnd::Chunked => &self.body[..],
                         _ => &self.buffer[head.bytes..end],
                     };
+
                     return Ok(Response { status: head.status, head: &self.buffer[..head.bytes], body });
                 }
             }
+
             match self.receive(filled, deadline).await? {
                 0 => {
                     return match head {
@@ -144,6 +153,7 @@ impl HttpConnection {
             Stream::Plain(tcp) => tcp.try_write(request),
             Stream::Tls(_) => Ok(0),
         };
+
         let sent = match written {
             Ok(sent) => sent,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
@@ -152,6 +162,7 @@ impl HttpConnection {
         if sent == request.len() {
             return Ok(());
         }
+
         timeout_at(deadline.into(), self.stream.send(&request[sent..]))
             .await
             .map_err(|_| ExchangeError::Timeout)?
@@ -166,6 +177,7 @@ impl HttpConnection {
             }
             self.buffer.resize(filled * 2, 0);
         }
+
         loop {
             tokio::select! {
                 biased;
@@ -201,6 +213,7 @@ mod tests {
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nfalse\r\n0\r\n\r\n",
             b"HTTP/1.1 503 Nope\r\nConnection: close\r\nContent-Length: 0\r\n\r\n",
         ];
+
         let server = serve(move |mut stream| async move {
             let mut request = [0; REQUEST.len()];
             for answer in answers {
@@ -214,12 +227,15 @@ mod tests {
             }
         })
         .await;
+
         let mut connection = HttpConnection::open(server.address, soon()).await.unwrap();
         let response = connection.exchange(REQUEST, soon()).await.unwrap();
         assert_eq!((response.status, response.body), (200, &b"true"[..]));
+
         let response = connection.exchange(REQUEST, soon()).await.unwrap();
         assert_eq!((response.status, response.body), (200, &b"false"[..]));
         assert!(connection.is_usable());
+
         let response = connection.exchange(REQUEST, soon()).await.unwrap();
         assert_eq!(response.status, 503);
         assert!(!connection.is_usable());
@@ -239,6 +255,7 @@ mod tests {
             }
         })
         .await;
+
         let mut connection = HttpConnection::open(server.address, soon()).await.unwrap();
         assert_eq!(connection.exchange(REQUEST, soon()).await.unwrap().body, body);
     }
@@ -251,6 +268,7 @@ mod tests {
         })
         .await;
         let begun = Instant::now();
+
         // The alarm is set for the first deadline and has to move to the second.
         let mut connection = HttpConnection::open(server.address, begun + Duration::from_millis(20)).await.unwrap();
         let failed = connection.exchange(REQUEST, begun + Duration::from_millis(120)).await;

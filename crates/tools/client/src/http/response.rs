@@ -51,16 +51,20 @@ pub fn parse_head(bytes: &[u8], searched: usize) -> Result<Option<Head>, Malform
     let Some(end) = bytes.get(from..).and_then(|tail| find(tail, b"\r\n\r\n")).map(|at| from + at + 4) else {
         return Ok(None);
     };
+
     let head = &bytes[..end];
+
     // The status line has the form `HTTP/1.1 200 OK`.
     let version = head.get(..9).ok_or(Malformed)?;
     if !version.starts_with(b"HTTP/1.") || version[8] != b' ' {
         return Err(Malformed);
     }
+
     let code = head.get(9..12).ok_or(Malformed)?;
     if !code.iter().all(u8::is_ascii_digit) {
         return Err(Malformed);
     }
+
     let status = code.iter().fold(0_u16, |sum, digit| sum * 10 + u16::from(digit - b'0'));
     let connection = header(head, b"connection");
     let keep_alive = match connection {
@@ -68,6 +72,7 @@ pub fn parse_head(bytes: &[u8], searched: usize) -> Result<Option<Head>, Malform
         Some(value) if value.eq_ignore_ascii_case(b"keep-alive") => true,
         _ => version[7] == b'1',
     };
+
     let body = if status == 204 || status == 304 {
         BodyEnd::Length(0)
     } else if let Some(length) = header(head, b"content-length") {
@@ -78,6 +83,7 @@ pub fn parse_head(bytes: &[u8], searched: usize) -> Result<Option<Head>, Malform
     } else {
         BodyEnd::Close
     };
+
     Ok(Some(Head { status, bytes: end, body, keep_alive: keep_alive && body != BodyEnd::Close }))
 }
 
@@ -92,6 +98,7 @@ pub fn decode_chunks(bytes: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>, 
         let size = size.split(';').next().unwrap_or_default().trim();
         let size = usize::from_str_radix(size, 16).map_err(|_| Malformed)?;
         at += line + 2;
+
         if size == 0 {
             // The last chunk is followed by optional trailer lines and an empty line.
             loop {
@@ -102,9 +109,11 @@ pub fn decode_chunks(bytes: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>, 
                 }
             }
         }
+
         let end = at.checked_add(size).ok_or(Malformed)?;
         let Some(chunk) = bytes.get(at..end) else { return Ok(None) };
         body.extend_from_slice(chunk);
+
         match bytes.get(end..end + 2) {
             Some(b"\r\n") => at = end + 2,
             Some(_) => return Err(Malformed),
@@ -135,10 +144,12 @@ mod tests {
         for cut in 0..end {
             assert_eq!(parse_head(&bytes[..cut], 0), Ok(None), "{cut}");
         }
+
         for searched in [0, 10, end - 1] {
             let head = parse_head(bytes, searched).unwrap().unwrap();
             assert_eq!((head.status, head.bytes, head.body, head.keep_alive), (200, end, BodyEnd::Length(15), true));
         }
+
         let response = Response { status: 200, head: &bytes[..end], body: &bytes[end..] };
         assert_eq!(response.header("rollcall-node"), Some("n1"));
         assert_eq!(response.header("rollcall-epoch"), None);
@@ -178,6 +189,7 @@ mod tests {
         for cut in 0..bytes.len() {
             assert_eq!(decode_chunks(&bytes[..cut], &mut body), Ok(None), "{cut}");
         }
+
         assert_eq!(decode_chunks(bytes, &mut body), Ok(Some(bytes.len())));
         assert_eq!(body, b"{\"online\":true}");
         assert_eq!(decode_chunks(b"zz\r\n", &mut body), Err(Malformed));

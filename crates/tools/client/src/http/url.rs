@@ -25,6 +25,7 @@ impl HttpUrl {
             Some((scheme, _)) => return Err(wrong(&format!("only http and https are supported, not {scheme}"))),
             None => return Err(wrong("it must begin with http:// or https://")),
         };
+
         let (authority, base) = match rest.find('/') {
             Some(slash) => rest.split_at(slash),
             None => (rest, ""),
@@ -32,6 +33,7 @@ impl HttpUrl {
         if authority.contains('@') || base.contains(['?', '#']) {
             return Err(wrong("it must consist of host, port and path only"));
         }
+
         let (host, port) = match authority.strip_prefix('[') {
             Some(v6) => {
                 let (host, port) = v6.split_once(']').ok_or_else(|| wrong("a bracket is not closed"))?;
@@ -42,14 +44,17 @@ impl HttpUrl {
                 None => (authority, None),
             },
         };
+
         let port = match port {
             Some(port) => port.parse().map_err(|_| wrong("its port is invalid"))?,
             None if is_tls => 443,
             None => 80,
         };
+
         if host.is_empty() || authority.contains(char::is_whitespace) {
             return Err(wrong("it has no valid host"));
         }
+
         Ok(HttpUrl {
             is_tls,
             authority: authority.to_owned(),

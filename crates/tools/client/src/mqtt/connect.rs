@@ -46,6 +46,7 @@ impl Connect {
             Version::V311 => ("MQTT", 4),
             Version::V5 => ("MQTT", 5),
         };
+
         Connect {
             version,
             name: name.into(),
@@ -123,19 +124,23 @@ impl Connect {
             | will_flags
             | u8::from(self.password.is_some()) << 6
             | u8::from(self.username.is_some()) << 7;
+
         let mut body = text(&self.name);
         body.extend([self.level, flags ^ self.wrong_flags]);
         body.extend(self.keep_alive_s.to_be_bytes());
         body.extend(property_list(self.version, &self.properties));
         body.extend(text(&self.id));
+
         if let Some(will) = &self.will {
             body.extend(property_list(self.version, &will.properties));
             body.extend(text(&will.topic));
             body.extend(text(&will.payload));
         }
+
         for field in [&self.username, &self.password].into_iter().flatten() {
             body.extend(text(field));
         }
+
         packet(0x10, &body)
     }
 }

@@ -128,11 +128,13 @@ impl MqttConnection {
         if fields.any(|field| u16::try_from(field.len()).is_err()) {
             return Err(ConnectError::TooLong);
         }
+
         let packet = connect.bytes();
         let (stream, session_present) =
             timeout_at(deadline, handshake(target.into(), source, &packet, connect.version))
                 .await
                 .map_err(|_| ConnectError::Timeout)??;
+
         Ok(MqttConnection { stream, keep_alive: Duration::from_secs(connect.keep_alive_s.into()), session_present })
     }
 
@@ -153,6 +155,7 @@ impl MqttConnection {
                 }
             }
         };
+
         match timeout_at(deadline, exchange).await {
             Ok(Some(code)) if code == qos => Ok(()),
             Ok(Some(code)) => Err(ConnectError::NotGranted(code)),
@@ -179,6 +182,7 @@ impl MqttConnection {
     /// Like [`Self::hold`], but sends no DISCONNECT. The connection is still open if the result is true.
     pub async fn keep_alive_until(&mut self, until: impl Future<Output = ()>) -> bool {
         let mut ignored = [0_u8; 512];
+
         // Ping after three quarters of the keep-alive, so that a delayed ping still arrives in time. With a keep-alive
         // of zero, the interval is an unused placeholder.
         let every = match self.keep_alive {
@@ -188,6 +192,7 @@ impl MqttConnection {
         let mut pings = interval_at(Instant::now() + every, every);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         tokio::pin!(until);
+
         loop {
             tokio::select! {
                 () = &mut until => return true,
@@ -218,6 +223,7 @@ impl MqttConnection {
             while self.stream.read(&mut ignored).await? > 0 {}
             Ok::<(), io::Error>(())
         };
+
         // The broker may have closed the connection first, which needs no handling.
         let _ = timeout(DISCONNECT_TIMEOUT, farewell).await;
     }
@@ -235,6 +241,7 @@ async fn handshake(
     if let Some(source) = source {
         socket.bind(SocketAddr::new(source, 0)).map_err(ConnectError::Tcp)?;
     }
+
     socket.set_nodelay(true).map_err(ConnectError::Tcp)?;
     let tcp = socket.connect(target.address).await.map_err(ConnectError::Tcp)?;
     let mut stream = target.handshake(tcp).await.map_err(|error| match error.kind() {
@@ -242,6 +249,7 @@ async fn handshake(
         _ => ConnectError::Closed,
     })?;
     stream.send(packet).await.map_err(|_| ConnectError::Closed)?;
+
     let flags_and_code = match version {
         Version::V31 | Version::V311 => {
             let mut connack = [0; 4];
@@ -250,6 +258,7 @@ async fn handshake(
         }
         Version::V5 => read_connack_v5(&mut stream).await.map_err(|_| ConnectError::Closed)?,
     };
+
     match flags_and_code {
         Some((flags, 0)) => Ok((stream, flags & 1 == 1)),
         Some((_, code)) => Err(ConnectError::Refused(code)),
@@ -263,10 +272,12 @@ async fn read_packet(stream: &mut Stream) -> Option<Packet> {
     let mut header = [0; 5];
     let mut filled = 2;
     stream.read_exact(&mut header[..filled]).await.ok()?;
+
     while header[filled - 1] >= 0x80 && filled < header.len() {
         header[filled] = stream.read_u8().await.ok()?;
         filled += 1;
     }
+
     let (length, _) = read_variable(&header[1..filled])?;
     let mut body = Vec::new();
     let read = stream.take(length as u64).read_to_end(&mut body).await.ok()?;
@@ -278,6 +289,7 @@ async fn read_connack_v5(stream: &mut Stream) -> io::Result<Option<(u8, u8)>> {
     if stream.read_u8().await? != 0x20 {
         return Ok(None);
     }
+
     let mut length = 0;
     for place in 0..4 {
         let byte = stream.read_u8().await?;
@@ -286,9 +298,11 @@ async fn read_connack_v5(stream: &mut Stream) -> io::Result<Option<(u8, u8)>> {
             break;
         }
     }
+
     if !(3..=CONNACK_BYTES_MAX).contains(&length) {
         return Ok(None);
     }
+
     let mut flags_code_and_properties = vec![0; length];
     stream.read_exact(&mut flags_code_and_properties).await?;
     Ok(Some((flags_code_and_properties[0], flags_code_and_properties[1])))
@@ -332,6 +346,7 @@ mod tests {
             async move {
                 take_connect(&mut stream).await;
                 stream.write_all(&[0x20, 2, 0, 0]).await.unwrap();
+
                 let mut packet = [0; 2];
                 while stream.read_exact(&mut packet).await.is_ok() {
                     seen.send(packet).await.unwrap();
@@ -342,12 +357,14 @@ mod tests {
             }
         })
         .await;
+
         let device = MqttConnection::open(server.address, None, &connect(), soon()).await.unwrap();
         let connected = Instant::now();
         let (leave, left) = oneshot::channel::<()>();
         let held = device.hold(async {
             let _ = left.await;
         });
+
         let watched = async {
             assert_eq!(packets.recv().await, Some(PINGREQ));
             assert!(connected.elapsed() < Duration::from_millis(1_500), "{:?}", connected.elapsed());
@@ -385,18 +402,23 @@ mod tests {
             let refused = MqttConnection::open(server.address, None, &connect(), soon()).await.unwrap_err();
             assert_eq!(refused.name(), expected);
         }
+
         let silent = serve(async |mut stream| {
             let mut ignored = Vec::new();
             let _ = stream.read_to_end(&mut ignored).await;
         })
         .await;
+
         let deadline = Instant::now() + Duration::from_millis(50);
         let refused = MqttConnection::open(silent.address, None, &connect(), deadline).await.unwrap_err();
         assert!(matches!(refused, ConnectError::Timeout));
+
         let address = silent.address;
         silent.end().await;
+
         let refused = MqttConnection::open(address, None, &connect(), soon()).await.unwrap_err();
         assert_eq!(refused.name(), "tcp_connection_refused");
+
         let id = "x".repeat(70_000);
         let refused = MqttConnection::open(address, None, &Connect { id: id.into(), ..connect() }, soon()).await;
         assert!(matches!(refused, Err(ConnectError::TooLong)));
@@ -421,6 +443,7 @@ mod tests {
                 }
             })
             .await;
+
             let connect = Connect { version: Version::V5, level: 5, ..connect() };
             let opened = MqttConnection::open(server.address, None, &connect, soon()).await;
             let actual = opened.as_ref().err().map(|error| (error.name(), error.is_retryable()));
@@ -433,6 +456,7 @@ mod tests {
         if !rollcall_test_platforms::linux_provides("other loopback addresses") {
             return;
         }
+
         let (seen, mut peers) = mpsc::channel(1);
         let server = serve(move |mut stream| {
             let seen = seen.clone();
@@ -443,6 +467,7 @@ mod tests {
             }
         })
         .await;
+
         let source: IpAddr = "127.1.2.3".parse().unwrap();
         MqttConnection::open(server.address, Some(source), &connect(), soon()).await.unwrap();
         assert_eq!(peers.recv().await, Some(source));

@@ -24,6 +24,7 @@ impl Packet {
         if self.kind() != kind::PUBLISH {
             return None;
         }
+
         let Publish { dup, qos, retain, topic, id, payload, .. } = Publish::read(version, self.first, &self.body)?;
         Some(Delivered {
             topic: String::from_utf8(topic).ok()?,
@@ -63,6 +64,7 @@ impl Packet {
             kind::PUBREL => (0x70, self.acknowledgement()?.0),
             _ => return None,
         };
+
         Some(acknowledge(first, id))
     }
 }

@@ -20,9 +20,11 @@ pub fn publish(into: &mut Vec<u8>, topic: &str, qos: u8, packet_id: u16, payload
     push_variable(into, 2 + topic.len() + id_bytes + payload.len());
     into.extend_from_slice(&(topic.len() as u16).to_be_bytes());
     into.extend_from_slice(topic.as_bytes());
+
     if qos > 0 {
         into.extend_from_slice(&packet_id.to_be_bytes());
     }
+
     into.extend_from_slice(payload);
 }
 
@@ -94,6 +96,7 @@ impl Frames {
             return if rest.len() < LENGTH_BYTES_MAX { Ok(None) } else { Err(io::ErrorKind::InvalidData.into()) };
         };
         let Some(body) = rest.get(used..used + length) else { return Ok(None) };
+
         self.start += 1 + used + length;
         Ok(Some(Frame { kind: first >> 4, flags: first & 15, body }))
     }
@@ -109,6 +112,7 @@ mod tests {
         publish(&mut bytes, "a/b", 0, 0, b"zero");
         publish(&mut bytes, "a/b", 2, 513, &[7; 300]);
         acknowledge(&mut bytes, PUBREL, 9);
+
         for step in [1, 2, 3, 7, bytes.len()] {
             let mut frames = Frames::default();
             let mut seen = Vec::new();
@@ -122,6 +126,7 @@ mod tests {
                     ));
                 }
             }
+
             assert_eq!(seen.len(), 3, "{step}");
             assert_eq!((seen[0].0, seen[0].1), (PUBLISH, Some((0, 0, 4))));
             assert_eq!(seen[1].1, Some((2, 513, 300)));

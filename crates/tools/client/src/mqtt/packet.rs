@@ -104,6 +104,7 @@ pub fn read_variable(bytes: &[u8]) -> Option<(usize, usize)> {
             return Some((value, place + 1));
         }
     }
+
     None
 }
 

@@ -54,6 +54,7 @@ pub fn values(mut list: &[u8], wanted: u8) -> Vec<&[u8]> {
         }
         list = after;
     }
+
     found
 }
 
@@ -163,14 +164,18 @@ mod tests {
         let list = [0x0B, 0x80, 0x01, USER, 0, 1, b'a', 0, 1, b'b', ALIAS, 1, 2];
         assert_eq!(number(&list, ALIAS), Some(258));
         assert_eq!(values(&list, USER), [[0, 1, b'a', 0, 1, b'b']]);
+
         let publish = Publish::new("topic", "payload").at(1, 7).with(&list);
         let bytes = publish.bytes(Version::V5);
         let mut packet = Packet { first: bytes[0], body: bytes[2..].to_vec() };
         assert_eq!(of(&packet), list);
+
         put(&mut packet, &[ALIAS, 0, 1]);
         assert_eq!(packet.body, publish.with(&[ALIAS, 0, 1]).bytes(Version::V5)[2..]);
+
         let mut short = Packet { first: 0x40, body: vec![0, 7] };
         assert!(of(&short).is_empty());
+
         put(&mut short, &[]);
         assert_eq!(short.body, [0, 7, 0, 0]);
     }

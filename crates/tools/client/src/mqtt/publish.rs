@@ -73,16 +73,19 @@ impl Publish {
         let mut rest = body.get(2 + length..)?;
         let qos = first >> 1 & 3;
         let mut id = 0;
+
         if qos > 0 {
             id = u16::from_be_bytes([*rest.first()?, *rest.get(1)?]);
             rest = rest.get(2..)?;
         }
+
         let mut properties = Vec::new();
         if version == Version::V5 {
             let (size, used) = read_variable(rest)?;
             properties = rest.get(used..used + size)?.to_vec();
             rest = rest.get(used + size..)?;
         }
+
         let dup = first & 8 != 0;
         let retain = first & 1 != 0;
         Some(Publish { dup, qos, retain, topic, id, properties, payload: rest.to_vec() })

@@ -109,6 +109,7 @@ pub fn run(command: &ContextCommand) -> Result<(), Failure> {
             if store.contexts.is_empty() {
                 store.current = Some(name.clone());
             }
+
             store.contexts.insert(name.clone(), context);
             (&arguments.context, "saved")
         }
@@ -124,6 +125,7 @@ pub fn run(command: &ContextCommand) -> Result<(), Failure> {
             (arguments, "removed")
         }
     };
+
     store.save()?;
     let current = store.current.as_deref().map_or("none".into(), output::printable);
     let sentence = format!("context {} is {result}; current context: {current}", output::printable(name));
@@ -138,11 +140,13 @@ fn changed(before: Option<&Context>, arguments: &SetArguments) -> Result<Context
             *field = Some(value).filter(|value| !value.is_empty());
         }
     };
+
     let urls = [
         (Port::Admin, &mut context.admin_url, &arguments.admin_url),
         (Port::Data, &mut context.data_url, &arguments.data_url),
         (Port::Mqtt, &mut context.mqtt_url, &arguments.mqtt_url),
     ];
+
     let needs_defaults = before.is_none() && urls.iter().all(|(.., url)| url.is_none());
     for (port, field, url) in urls {
         if let Some(url) = url.as_deref().filter(|url| !url.is_empty()) {
@@ -150,16 +154,20 @@ fn changed(before: Option<&Context>, arguments: &SetArguments) -> Result<Context
         }
         set(field, if needs_defaults { Some(port.default_url().to_owned()) } else { url.clone() });
     }
+
     set(&mut context.ca_file, arguments.ca_file.as_deref().map(checked_ca_file).transpose()?);
     if arguments.user.is_some() && arguments.user != context.user {
         context.password = None;
     }
+
     set(&mut context.user, arguments.user.clone());
     set(&mut context.password, secret(arguments.password.as_deref(), arguments.password_file.as_deref())?);
     set(&mut context.token, secret(arguments.token.as_deref(), arguments.token_file.as_deref())?);
+
     if context.password.is_some() && context.user.is_none() {
         return Err(Failure::new("a password needs a user; add --user"));
     }
+
     Ok(context)
 }
 
@@ -209,15 +217,19 @@ fn print<'a>(
             "has_password": context.password.is_some(),
             "has_token": context.token.is_some(),
         });
+
         if let Some(file) = &context.ca_file {
             described["ca_file"] = file.as_str().into();
         }
+
         described
     });
+
     let described: Vec<Value> = described.collect();
     if format.json {
         return described.iter().try_for_each(output::json);
     }
+
     let mut header = HEADER.to_vec();
     let mut rows = described.iter().map(row).collect::<Vec<_>>();
     if described.iter().any(|context| context["ca_file"].is_string()) {
@@ -226,6 +238,7 @@ fn print<'a>(
             cells.push(context["ca_file"].as_str().unwrap_or("-").to_owned());
         }
     }
+
     output::print(output::table(&header, &rows, &mut Vec::new(), true))
 }
 
@@ -237,6 +250,7 @@ fn row(context: &Value) -> Vec<String> {
         (false, true) => "token",
         (false, false) => "-",
     };
+
     let current = if context["current"] == true { "yes" } else { "no" };
     let cells = [text("name"), current, text("admin_url"), text("data_url"), text("mqtt_url"), text("user"), secrets];
     cells.map(str::to_owned).into()

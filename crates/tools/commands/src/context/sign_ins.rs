@@ -28,6 +28,7 @@ pub(super) fn token_for_host(data_url: &str) -> Result<Option<String>, Failure> 
              `rollcall context set NAME --admin-url URL --data-url URL`, and use that context",
         );
     }
+
     Ok(token)
 }
 
@@ -51,9 +52,11 @@ pub(crate) fn save(admin_url: &str, token: Option<String>) -> Result<(), Failure
     let mut store = load()?;
     let key = admin_url.trim_end_matches('/');
     store.contexts.remove(key);
+
     if token.is_some() {
         store.contexts.insert(key.to_owned(), Context { token, ..Context::default() });
     }
+
     store.write(&path)
 }
 
@@ -68,6 +71,7 @@ mod tests {
             store.contexts.insert(url.to_owned(), Context { token: Some(url.to_owned()), ..Context::default() });
         }
         assert_eq!(only_token_of_host(&store, "https://A:3/").as_deref(), Some("https://a:1"));
+
         for other in ["http://a:3", "https://b:1", "https://a.b:1", "https://a:1@b", "https://two:3", "a:3"] {
             assert_eq!(only_token_of_host(&store, other), None, "{other}");
         }

@@ -73,6 +73,7 @@ impl Store {
         if file.metadata().map_err(failed)?.permissions().mode() & SHARED_MODE_BITS != 0 {
             output::print_stderr(format_args!("warning: other users have access to {name}; run `chmod 600` on it"));
         }
+
         let mut bytes = Vec::new();
         file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
         Store::parse(&bytes).map_err(|why| Failure::new(format!("{name}: {why}; correct or delete the file")))
@@ -82,7 +83,9 @@ impl Store {
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(format!("larger than {FILE_BYTES_MAX} bytes"));
         }
+
         let text = rollcall_text_files::decode_text(bytes).map_err(|error| error.to_string())?;
+
         // The parser's own report quotes the line, and a type error quotes the value. Either may be a secret.
         toml::from_str(&text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);

@@ -76,6 +76,7 @@ impl LoginArguments {
                 "warning: {TOKEN_VARIABLE} is ignored, because a token cannot log in over MQTT"
             ));
         }
+
         // The flag of `pub` and `sub` has a variable of its own, which takes precedence.
         let general = env::var_os(CA_FILE_VARIABLE).filter(|file| !file.is_empty()).map(PathBuf::from);
         self.resolve(port, url, None, ca_file.map(Path::to_path_buf).or(general))
@@ -90,10 +91,12 @@ impl LoginArguments {
     ) -> Result<Target, Failure> {
         let mut given =
             Given { ca_file, url: url.map(str::to_owned), token: token.map(str::to_owned), ..Given::default() };
+
         if token.is_none() && self.account.user.is_some() {
             given.password = self.account.read_password()?;
             given.user.clone_from(&self.account.user);
         }
+
         // A command that names everything does not depend on the file, so a damaged file cannot stop it.
         if let Some(url) = url
             && self.context.is_none()
@@ -102,12 +105,14 @@ impl LoginArguments {
             given.ca_file = given.ca_file.or_else(|| saved_ca_file(port, url));
             return combine(port, given, None);
         }
+
         let store = Store::load()?;
         let name = self.context.as_deref().filter(|name| !name.is_empty()).or(store.current.as_deref());
         let context = name.map(|name| store.get(name)).transpose()?;
         if context.is_some() && given.token.is_none() && given.user.is_none() {
             given.password = self.account.read_password()?;
         }
+
         let has_credentials = given.token.is_some() || given.user.is_some() || given.password.is_some();
         let mut target = combine(port, given, name.zip(context))?;
         if !has_credentials
@@ -116,10 +121,12 @@ impl LoginArguments {
         {
             target.token = Some(token);
         }
+
         let is_paired = context.is_some() && admin_url(port, &target.url, context).is_some();
         if port == Port::Data && !has_credentials && !is_paired && target.authorization().is_none() {
             target.token = sign_ins::token_for_host(&target.url)?;
         }
+
         Ok(target)
     }
 }
@@ -179,18 +186,22 @@ fn combine(port: Port, given: Given, context: Option<(&str, &Context)>) -> Resul
             format!("context {name:?} has no address for this command; use --url, or `rollcall context set {name} {option} URL`")
         })?,
     };
+
     let mut target = Target { url, ca_file, user, password, token };
     let Some((_, saved)) = context.filter(|(_, context)| context.has_url(port, &target.url)) else {
         return Ok(target);
     };
+
     target.ca_file = target.ca_file.or_else(|| saved.ca_file.as_ref().map(PathBuf::from));
     if target.token.is_none() && target.user.is_none() && target.password.is_none() && port != Port::Mqtt {
         target.token.clone_from(&saved.token);
     }
+
     if target.user.is_none() || target.user == saved.user {
         target.user.clone_from(&saved.user);
         target.password = target.password.or_else(|| saved.password.clone());
     }
+
     Ok(target)
 }
 

@@ -33,17 +33,21 @@ pub fn list(arguments: &AlarmsArguments) -> Result<(), Failure> {
     if arguments.history {
         return history(arguments);
     }
+
     let list: Received<Alarms> = Api::new(&arguments.api)?.read("alarms")?;
     let Alarms { alarms, unanswered } = &list.body;
     for node in unanswered {
         output::print_stderr(format_args!("{} did not respond: its alarms are not listed", printable(node)));
     }
+
     if arguments.api.json {
         return list.print_json(arguments.api.json_lines);
     }
+
     if alarms.is_empty() {
         return output::line("no alarms");
     }
+
     output::print(table(&HEADER, alarms, row))
 }
 
@@ -54,12 +58,15 @@ fn history(arguments: &AlarmsArguments) -> Result<(), Failure> {
     if next.is_some() {
         output::print_stderr(format_args!("showing {} of {total} alarms; raise --limit for more", alarms.len()));
     }
+
     if arguments.api.json {
         return list.print_json(arguments.api.json_lines);
     }
+
     if alarms.is_empty() {
         return output::line("no alarms in the last 30 days");
     }
+
     output::print(table(&HISTORY_HEADER, alarms, history_row))
 }
 

@@ -72,9 +72,11 @@ pub fn list(arguments: &AuditArguments) -> Result<(), Failure> {
     let listing = if after.is_some() { Listing { cursor_parameter: "after", ..AUDIT } } else { AUDIT };
     let mut incomplete = false;
     listing.print_and_inspect(api, &filters, Some(*limit), |page| incomplete |= page.incomplete)?;
+
     if incomplete {
         output::print_stderr(INCOMPLETE_WARNING);
     }
+
     Ok(())
 }
 

@@ -111,6 +111,7 @@ fn put(
         (_, Some(_)) => (BlockKind::Username, &arguments.username),
         _ => (BlockKind::Address, &arguments.address),
     };
+
     let body = json!(GivenBlockRule {
         name: None,
         kind,
@@ -120,15 +121,18 @@ fn put(
         expires_in_s: arguments.expires_in.map(|ms| ms / 1000),
         remark: arguments.remark.clone().unwrap_or_default()
     });
+
     let explain = |failure: Failure| match failure.messages() {
         [why] if why.starts_with("412") => {
             Failure::new(format!("412: block rule {} already exists; remove it first", printable(name)))
         }
         _ => failure,
     };
+
     if *dry_run {
         return dry_run_put(api, &path(name), headers, &body.to_string()).map_err(explain);
     }
+
     let rule = Api::new(api)?.send(Method::Put, &path(name), headers, &body.to_string()).map_err(explain)?;
     match api.json {
         true => output::json(String::from_utf8_lossy(&rule)),

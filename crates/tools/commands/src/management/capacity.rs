@@ -8,6 +8,7 @@ use rollcall_terminal::output;
 fn shortfall(status: &RebalanceResponse, name: &str) -> Option<(usize, String)> {
     let clients = status.nodes.iter().find(|node| node.node == name)?.connections;
     let others = status.nodes.iter().filter(|node| node.node != name);
+
     // Without another node, the request itself is rejected or the capacity is unknown.
     let available = others.map(|node| node.available).reduce(usize::saturating_add)?;
     let excess = clients.checked_sub(available).filter(|excess| *excess > 0)?;
@@ -16,10 +17,12 @@ fn shortfall(status: &RebalanceResponse, name: &str) -> Option<(usize, String)> 
     } else {
         format!(" (not counting {}, which did not respond)", status.unanswered.join(", "))
     };
+
     let warning = format!(
         "the other nodes have open files for only {available} of the {clients} clients of {name}{uncounted}; \
              add a node or raise their limit of open files"
     );
+
     Some((excess, warning))
 }
 

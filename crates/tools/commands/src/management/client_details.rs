@@ -21,6 +21,7 @@ pub(super) fn show(SessionArguments { id, api }: &SessionArguments) -> Result<()
     if id.is_empty() {
         return Err(Failure::new("the client id must not be empty"));
     }
+
     let path = format!("clients/{}/details", encode_segment(id));
     let Received::<ClientDetails> { body: details, mut json } = Api::new(api)?.read(&path)?;
     let status = status(&details);
@@ -30,6 +31,7 @@ pub(super) fn show(SessionArguments { id, api }: &SessionArguments) -> Result<()
     } else {
         output::print(report(&details))?;
     }
+
     match status {
         UNKNOWN => Err(Failure::new(format!("the status of {} is unknown", printable(id)))),
         _ => Ok(()),
@@ -51,15 +53,18 @@ fn report(details: &ClientDetails) -> String {
     if !details.subscriptions.is_empty() {
         sections.push(format!("Subscriptions\n{}", subscriptions::subscription_table(&details.subscriptions)));
     }
+
     if let Some(queue) = details.queue.as_ref().filter(|queue| !queue.messages.is_empty()) {
         sections.push(format!("Queue\n{}", sessions::queue_table(queue)));
     }
+
     if !details.refusals.is_empty() {
         let text = table(&["last", "times", "action", "address", "node", "why"], &details.refusals, |refusal| {
             cells(&[&utc(refusal.at), &refusal.times, &refusal.action, &refusal.address, &refusal.node, &refusal.why])
         });
         sections.push(format!("Rejections\n{text}"));
     }
+
     if !details.connections.is_empty() {
         let text = table(&["connected", "disconnected", "node", "address", "reason"], &details.connections, |recent| {
             let reason = optional(recent.reason.as_ref());
@@ -67,6 +72,7 @@ fn report(details: &ClientDetails) -> String {
         });
         sections.push(format!("Recent connections\n{text}"));
     }
+
     sections.join("\n")
 }
 
@@ -84,10 +90,12 @@ fn findings(details: &ClientDetails) -> String {
             format!("Findings\n{}", table(&["time", "cause", "message"], findings, row))
         }
     };
+
     if !unavailable.is_empty() {
         let parts = unavailable.join(", ");
         text.push_str(&format!("This report is incomplete. These parts or nodes are missing: {}\n", printable(&parts)));
     }
+
     text
 }
 
@@ -96,20 +104,24 @@ fn summary(details: &ClientDetails) -> String {
     let open = details.connection.as_ref();
     let session = details.session.as_ref();
     let will = details.will.as_ref();
+
     let state = match (status(details), client.since) {
         (UNKNOWN, _) => UNKNOWN.to_owned(),
         ("offline", None) => "offline (no connection is recorded)".to_owned(),
         (status, since) => format!("{status} since {}", time(since)),
     };
+
     let session_text = session.map(|session| {
         let dropped = optional(session.dropped_messages);
         format!("persistent, {} queued ({} bytes), {dropped} dropped", session.queued_messages, session.queued_bytes)
     });
+
     let expires_in_ms = session.and_then(|session| session.expires_in_ms);
     let will_text = will
         .map(|will| format!("{} (QoS {}): {}", will.message.topic, will.message.qos, payload::preview(&will.message)));
     let traffic =
         |Traffic { messages, packets, bytes }| format!("{messages} messages, {packets} packets, {bytes} bytes");
+
     // The open connection is more recent than the presence record, which also covers offline clients.
     let fields = [
         ("client", Some(details.client_id.clone())),
@@ -128,6 +140,7 @@ fn summary(details: &ClientDetails) -> String {
         ("will", will_text),
         ("will due", will.and_then(|will| will.due_at).map(utc)),
     ];
+
     let rows: Vec<_> = fields.into_iter().filter_map(|(name, value)| Some(vec![name.to_owned(), value?])).collect();
     output::table(&["", ""], &rows, &mut Vec::new(), false)
 }

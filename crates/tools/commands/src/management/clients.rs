@@ -45,6 +45,7 @@ fn search(arguments: &ClientsArguments) -> Result<(), Failure> {
         ("username", arguments.username.clone()),
         ("online", arguments.online.map(|online| online.to_string())),
     ]);
+
     let limit = arguments.limit.and_then(|limit| usize::try_from(limit).ok());
     FOUND.print_search(&arguments.api, criteria, &arguments.options.result, limit)
 }
@@ -59,9 +60,11 @@ fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
             filters.push_str(&format!("&{name}={}", encode_segment(value)));
         }
     }
+
     if let Some(online) = arguments.online {
         filters.push_str(&format!("&online={online}"));
     }
+
     let mut left = arguments.limit.unwrap_or(u64::MAX);
     let mut cursor = String::new();
     let mut widths = Vec::new();
@@ -70,6 +73,7 @@ fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
         let page: Received<ClientPage> =
             api.read(&format!("clients?limit={}{filters}{cursor}", PAGE_SIZE.min(left)))?;
         left -= u64::try_from(page.body.clients.len()).unwrap_or(u64::MAX).min(left);
+
         if arguments.api.json {
             page.print_json_lines()?;
         } else {
@@ -77,11 +81,13 @@ fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
             output::print(output::table(&HEADER, &rows, &mut widths, with_header))?;
             with_header = false;
         }
+
         match page.body.cursor {
             Some(next) => cursor = format!("&cursor={}", encode_segment(&next)),
             None => break,
         }
     }
+
     Ok(())
 }
 
@@ -101,6 +107,7 @@ fn row(client: &Client) -> Vec<String> {
 pub fn kick(arguments: &KickArguments) -> Result<(), Failure> {
     let and_session = if arguments.delete_session { "?delete_session=true" } else { "" };
     Api::new(&arguments.api)?.delete(&format!("clients/{}{and_session}", encode_segment(&arguments.id)))?;
+
     let what = if arguments.delete_session { "disconnected and session deleted" } else { "disconnected" };
     output::print_result(
         arguments.api.json,

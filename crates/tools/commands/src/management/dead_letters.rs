@@ -71,6 +71,7 @@ impl DeadLetters<'_> {
         let api = Api::new(self.api)?;
         let path = self.path() + suffix;
         let mut count = 0;
+
         let mut wanted = None;
         let mut query = String::new();
         let mut warnings = BTreeMap::<String, u64>::new();
@@ -79,22 +80,28 @@ impl DeadLetters<'_> {
             let cleared: ClearedDeadLetters =
                 serde_json::from_slice(&body).map_err(|error| Failure::new(error.to_string()))?;
             count += cleared.count;
+
             for warning in cleared.warnings {
                 *warnings.entry(warning.message).or_default() += warning.count;
             }
+
             if count >= *wanted.get_or_insert(count + cleared.remaining) || cleared.count == 0 || cleared.remaining == 0
             {
                 break;
             }
+
             query = cleared.next.map(|next| format!("?cursor={}", encode_segment(&next))).unwrap_or_default();
         }
+
         let mut lines = vec![format!("{count} dead letters of {} are {result}", printable(self.name))];
         lines.extend(warnings.iter().map(|(message, count)| format!("warning: {count} {}", printable(message))));
+
         let mut summary = json!({"name": self.name, "count": count});
         if !warnings.is_empty() {
             summary["warnings"] =
                 warnings.into_iter().map(|(message, count)| json!(RetryWarning { count, message })).collect();
         }
+
         output::print_result(self.api.json, &summary, lines.join("\n"))
     }
 }

@@ -94,6 +94,7 @@ pub(super) fn print_dry_run(arguments: &ManagementArguments, response: &[u8]) ->
     if !arguments.json {
         print(&findings);
     }
+
     output::print_result(
         arguments.json,
         &json!({"dry_run": true, "findings": findings}),

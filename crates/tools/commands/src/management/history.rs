@@ -120,6 +120,7 @@ pub(super) fn read_pages<L: List>(
     while left > 0 {
         let page: Received<L> = api.read(&format!("{path}{cursor}limit={}", left.min(PAGE_ITEMS_MAX)))?;
         left = left.saturating_sub(page.body.items().len());
+
         let following = next(&page.body).map(|next| format!("cursor={}&", encode_segment(next)));
         pages.push(page);
         match following {
@@ -127,6 +128,7 @@ pub(super) fn read_pages<L: List>(
             None => return Ok(pages),
         }
     }
+
     output::print_stderr(format_args!("only the oldest {limit} are listed; see --limit"));
     Ok(pages)
 }
@@ -137,11 +139,13 @@ fn messages(MessagesArguments { topic, client_id, condition, range }: &MessagesA
         .iter()
         .filter_map(|(name, value)| Some(format!("{name}={}&", encode_segment(value.as_ref()?))))
         .collect();
+
     let path = format!("messages?{query}{}", range.parameter());
     let pages = read_pages::<Messages>(&Api::new(&range.api)?, &path, range.limit, |page| page.next.as_deref())?;
     if range.api.json {
         return pages.iter().try_for_each(Received::print_json_lines);
     }
+
     let row = |Record { at, id, client_id, message, .. }: &Record| {
         let mut payload = message.payload.as_deref().unwrap_or("(binary)").to_owned();
         if let Some((end, _)) = payload.char_indices().nth(PREVIEW_CHARS_MAX) {
@@ -149,6 +153,7 @@ fn messages(MessagesArguments { topic, client_id, condition, range }: &MessagesA
         }
         vec![utc(*at), id.clone(), client_id.clone(), message.topic.clone(), message.qos.to_string(), payload]
     };
+
     let records = pages.iter().flat_map(|page| &page.body.messages);
     output::print(table(&["time", "id", "client", "topic", "qos", "payload"], records, row))
 }
@@ -160,14 +165,17 @@ fn trace(TraceArguments { message, client_id }: &TraceArguments) -> Result<(), F
     if message.api.json {
         return output::json(json);
     }
+
     let gaps = [(&trace.unanswered, "did not respond"), (&trace.incomplete, "may have forgotten or omitted steps")];
     for (nodes, warning) in gaps {
         nodes.iter().for_each(|node| output::print_stderr(format_args!("{} {warning}", output::printable(node))));
     }
+
     let row = |Recipient { client_id, result, reason, steps }: &Recipient| {
         let (node, at) = steps.last().map(|step| (&step.node, step.at)).unzip();
         vec![client_id.clone(), result.clone(), optional(reason.as_ref()), optional(node), time(at)]
     };
+
     output::print(table(&["client", "result", "reason", "node", "time"], &trace.recipients, row))
 }
 
@@ -181,12 +189,14 @@ fn connections(ConnectionsArguments { client_id, range }: &ConnectionsArguments)
         summary.as_object_mut().and_then(|fields| fields.remove("next"));
         return output::json(summary);
     }
+
     let row = |event: &Value| {
         let RecordedEvent { timestamp, event, node, peername, reason, .. } =
             RecordedEvent::deserialize(event).unwrap_or_default();
         vec![time(timestamp), optional(event), optional(node), optional(peername), optional(reason)]
     };
     output::print(table(&["time", "event", "node", "address", "reason"], events, row))?;
+
     match pages.first().and_then(|page| page.body.online_share.zip(page.body.covered_ms)) {
         Some((share, covered_ms)) => {
             output::line(format_args!("online {:.1} % of {} s", 100.0 * share, covered_ms / 1_000))

@@ -240,19 +240,23 @@ fn test_connection(kind: &str, arguments: &ConnectionTestArguments) -> Result<()
         Some(file) => json_file::read_resource(kind, file)?,
         None => api.read::<Value>(&path)?.to_string(),
     };
+
     let response = api.send(Method::Post, &format!("{path}/test"), &[], &body)?;
     let result: Received<ConnectionTest> =
         serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
     for warning in &result.body.warnings {
         output::print_stderr(printable(&format!("warning: {warning}")));
     }
+
     let Some(error) = &result.body.error else {
         let sentence = format!("connected to {}", printable(&result.body.endpoint));
         return output::print_result(arguments.api.json, &result.json, sentence);
     };
+
     if arguments.api.json {
         output::json(&result.json)?;
     }
+
     Err(Failure::new(format!("the connection test failed: {}", printable(error))))
 }
 
@@ -267,11 +271,13 @@ fn status<T: DeserializeOwned>(
         Some(name) => vec![name.clone()],
         None => api.read::<Resources>(kind)?.items.into_iter().map(|item| item.name).collect(),
     };
+
     let read = |name: &String| api.read(&format!("{kind}/{}/status", encode_segment(name)));
     let all: Vec<Received<T>> = names.iter().map(read).collect::<Result<_, _>>()?;
     if arguments.api.json {
         return all.iter().try_for_each(|status| output::json(&status.json));
     }
+
     output::print(table(header, &all, |status| row(&status.body)))
 }
 
@@ -283,6 +289,7 @@ fn sink_row(sink: &SinkStatus) -> Vec<String> {
         true => "full".to_owned(),
         false => format!("{} %", 100 * sink.spool_bytes / sink.spool_bytes_max.max(1)),
     };
+
     let state = if sink.loading && sink.state == "connected" { "loading" } else { &sink.state };
     let mut row = cells(&[&sink.name, &state, &lag, &sink.pending, &sink.delivered, &sink.dead, &dropped, &spool]);
     let problems = (!sink.problems.is_empty()).then(|| sink.problems.join(". "));
@@ -303,9 +310,11 @@ fn blocking(sink: &SinkArguments) -> Result<(), Failure> {
     if sink.api.json {
         return list.print_json(sink.api.json_lines);
     }
+
     if list.body.blocking_records.is_empty() {
         return output::line("no blocking records");
     }
+
     let row = |blocking: &BlockingRecord| {
         let record = blocking.record.as_ref();
         vec![
@@ -317,6 +326,7 @@ fn blocking(sink: &SinkArguments) -> Result<(), Failure> {
             optional(blocking.error.as_ref()),
         ]
     };
+
     let header = ["received", "position", "client", "topic", "pending", "error"];
     output::print(table(&header, &list.body.blocking_records, row))
 }
@@ -353,17 +363,21 @@ fn rule_counters(StatusArguments { name, api }: &StatusArguments) -> Result<(), 
             return Err(Failure::new(format!("there is no rule named {name:?}")));
         }
     }
+
     for node in &list.body.unanswered {
         output::print_stderr(format_args!("{} did not respond: its counts are missing", printable(node)));
     }
+
     if api.json {
         return rules.iter().try_for_each(|(_, json)| output::json(json));
     }
+
     for (rule, _) in &rules {
         if let Some(error) = &rule.last_error {
             output::print_stderr(format_args!("the last error of {}: {}", printable(&rule.name), printable(error)));
         }
     }
+
     let header = ["name", "matched", "filtered", "failed"];
     output::print(table(&header, rules, |(rule, _)| cells(&[&rule.name, &rule.matched, &rule.filtered, &rule.failed])))
 }
@@ -379,6 +393,7 @@ fn test_rule(arguments: &RuleTestArguments) -> Result<(), Failure> {
         client_id: client_id.clone(),
         ..GivenMessage::default()
     };
+
     let dialect = dialect.as_deref().map(str::to_lowercase);
     let username = client_username.clone().unwrap_or_default();
     let body = json!(RuleTest { sql: sql.clone(), dialect, message, username });
@@ -386,9 +401,11 @@ fn test_rule(arguments: &RuleTestArguments) -> Result<(), Failure> {
     let result: Received<RuleTestResult> =
         serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
     print_warnings(None, &result.body.warnings);
+
     if !api.json && !result.body.outputs.is_empty() {
         return result.body.outputs.iter().try_for_each(|record| output::line(printable(&record.to_string())));
     }
+
     let text = match (result.body.rejected_by.as_deref(), &result.body.output) {
         (Some("foreach"), _) => "no match: FOREACH finds no array, or an empty one".to_owned(),
         (Some("select"), _) => "no match: SELECT VALUE is undefined".to_owned(),
@@ -396,5 +413,6 @@ fn test_rule(arguments: &RuleTestArguments) -> Result<(), Failure> {
         (None, None) => result.body.sample_payload.as_ref().or(payload_base64.as_ref()).unwrap_or(payload).clone(),
         (None, Some(output)) => output.to_string(),
     };
+
     output::print_result(api.json, &result.json, printable(&text))
 }

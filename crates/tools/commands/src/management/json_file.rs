@@ -34,6 +34,7 @@ fn read_with_text(file: &Path) -> Result<(Value, String), Failure> {
         false => fs::read(file).map(|read| bytes = read),
     };
     read.map_err(|error| Failure::io(format_args!("cannot read {name}"), &error))?;
+
     let text = rollcall_text_files::decode_text(&bytes).map_err(|error| Failure::new(format!("{name}: {error}")))?;
     let value =
         serde_json::from_str(&text).map_err(|error| Failure::new(format!("{name} is not valid JSON: {error}")))?;

@@ -54,6 +54,7 @@ impl<L: List> Listing<'_, L> {
         let api = self.connect(arguments)?;
         let filters = parameters(&filters);
         let mut left = limit.unwrap_or(usize::MAX);
+
         let mut cursor = parameters(&start);
         let mut widths = Vec::new();
         let mut unanswered = Vec::new();
@@ -66,9 +67,11 @@ impl<L: List> Listing<'_, L> {
                     unanswered.push(node.clone());
                 }
             }
+
             inspect(&page.body);
             let found = page.body.items();
             left = left.saturating_sub(found.len());
+
             if arguments.json {
                 page.print_json_lines()?;
             } else {
@@ -76,11 +79,13 @@ impl<L: List> Listing<'_, L> {
                 let with_header = widths.is_empty();
                 output::print(output::table(self.header, &rows, &mut widths, with_header))?;
             }
+
             match (self.next)(page.body) {
                 None => break,
                 Some(next) => cursor = format!("&{}={}", self.cursor_parameter, encode_segment(&next)),
             }
         }
+
         Ok(())
     }
 
@@ -97,11 +102,13 @@ impl<L: List> Listing<'_, L> {
         if !result.count {
             return self.print(arguments, &filters, limit);
         }
+
         let page: Received<L> =
             self.connect(arguments)?.read(&format!("{}?limit=1{}", self.path, parameters(&filters)))?;
         if let Some(node) = (self.unanswered)(&page.body).first() {
             return Err(Failure::new(format!("cannot count: {} did not respond; retry later", printable(node))));
         }
+
         let total = &page.json["total"];
         output::print_result(arguments.json, &serde_json::json!({ "total": total }), total)
     }

@@ -15,6 +15,7 @@ pub fn log_level(arguments: &LogLevelArguments) -> Result<(), Failure> {
             api.send(Method::Put, "log-level", &[], &body)?
         }
     };
+
     let Received::<LevelResponse> { body: LevelResponse(level), json } =
         serde_json::from_slice(&answer).map_err(|_| Failure::new("the response is not a log level"))?;
     output::print_result(arguments.api.json, &json, &level.directives)

@@ -37,15 +37,19 @@ pub fn run(command: &LoginsCommand) -> Result<(), Failure> {
     let response = api.send(Method::Post, "login-refreshes", &[], &serde_json::json!(given).to_string())?;
     let mut refresh: Received<LoginRefresh> =
         serde_json::from_slice(&response).map_err(|_| Failure::new("the response is not a refresh"))?;
+
     while !refresh.body.finished {
         output::print_stderr(format_args!("in progress: {}", summary(&refresh.body)));
         refresh = api.read(&format!("login-refreshes/{}", refresh.body.id))?;
     }
+
     let LoginRefresh { unchanged, changed, revoked, deferred, .. } = refresh.body;
+
     // This is no failure: a script may refresh a device that is offline and has no session.
     if unchanged + changed + revoked + deferred == 0 {
         output::print_stderr(format_args!("warning: no connection or session with a PostgreSQL or HTTP login matches"));
     }
+
     output::print_result(arguments.api.json, &refresh.json, summary(&refresh.body))
 }
 

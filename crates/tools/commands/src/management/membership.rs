@@ -29,6 +29,7 @@ pub fn join(arguments: &JoinArguments) -> Result<(), Failure> {
         let Partitions { partitions } = api.read("partitions")?;
         Ok(pending_join_step(&arguments.name, &cluster, &partitions))
     })?;
+
     let name = &arguments.name;
     output::print_result(
         arguments.api.json,
@@ -42,11 +43,13 @@ pub fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     super::capacity::warn_of_shortfall(&api, name);
     api.delete(&format!("nodes/{name}"))?;
+
     if let Ok(cluster) = api.read("cluster") {
         leave_warnings(name, &cluster)
             .iter()
             .for_each(|warning| output::print_stderr(format_args!("warning: {warning}")));
     }
+
     if !arguments.until_gone {
         return output::print_result(
             arguments.api.json,
@@ -54,6 +57,7 @@ pub fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
             format_args!("{name} is leaving: it disconnects its clients, transfers its replicas and then exits"),
         );
     }
+
     poll_until_done(&arguments.wait, || Ok(pending_leave_step(name, &api.read("cluster")?)))?;
     let gone = json!({ "name": name, "state": "left" });
     output::print_result(arguments.api.json, &gone, format_args!("{name} has left the cluster"))
@@ -68,6 +72,7 @@ fn leave_warnings(name: &str, cluster: &Cluster) -> Vec<String> {
             cluster.replicas
         )
     });
+
     let blocked = cluster.members.iter().any(|member| member.leaving).then(|| waiting_for_down_members(cluster));
     too_few.into_iter().chain(blocked.flatten()).collect()
 }
@@ -86,13 +91,16 @@ fn poll_until_done(
             Ok(Some(waits)) => waits,
             Err(failure) => failure.messages().join("; "),
         };
+
         if waits != last_printed {
             output::print_stderr(&waits);
             last_printed = waits;
         }
+
         if Instant::now() + POLL_INTERVAL > until {
             return Err(Failure::new(format!("timed out after {} s: {last_printed}", arguments.timeout_s)));
         }
+
         #[allow(clippy::disallowed_methods, reason = "polls another process, which sends no change notifications")]
         thread::sleep(POLL_INTERVAL);
     }
@@ -103,6 +111,7 @@ fn pending_join_step(name: &str, cluster: &Cluster, partitions: &[Partition]) ->
     if let Some(problem) = &cluster.missing_quorum {
         return Some(problem.clone());
     }
+
     // A replaced member with the same name may still be leaving.
     let named = cluster.members.iter().filter(|member| member.name == name);
     let Some(member) = named.min_by_key(|member| member.leaving) else {
@@ -113,27 +122,34 @@ fn pending_join_step(name: &str, cluster: &Cluster, partitions: &[Partition]) ->
     if member.leaving {
         return Some(format!("{name} is leaving the cluster"));
     }
+
     if member.draining {
         return Some(format!("{name} is drained: run `rollcall drain {name} --undo` to let it serve clients"));
     }
+
     if !member.alive {
         return Some(format!("{name} is a member but does not serve clients yet"));
     }
+
     let with_cause = |step: String| match waiting_for_down_members(cluster) {
         Some(cause) => format!("{step}; {cause}"),
         None => step,
     };
+
     let coming = partitions.iter().filter(|partition| partition.moving && partition.replicas.contains(&member.id));
     let coming = coming.count();
     if coming > 0 {
         return Some(with_cause(format!("{name} is serving; {coming} partitions are being moved to it")));
     }
+
     if let Some(missing) = cluster.missing_redundancy.as_ref().and_then(|missing| missing.get(&member.id.to_string())) {
         return Some(with_cause(format!("{name} is serving; {missing}")));
     }
+
     let members = u16::try_from(cluster.members.len()).unwrap_or(u16::MAX).max(1);
     let share =
         u32::from(cluster.partitions) * u32::from(members.min(u16::from(cluster.replicas))) / u32::from(members);
+
     // Partitions are not rebalanced evenly while a member is drained or leaving, so there is no share to wait for.
     let is_balanced = cluster.members.iter().all(|member| !member.leaving && !member.draining);
     let held = member.partitions;
@@ -181,6 +197,7 @@ mod tests {
             ];
             pending_join_step("n4", cluster, &partitions).unwrap_or_default()
         };
+
         assert!(waits(&cluster(others().collect()), false).contains("not a member yet"));
         assert!(waits(&with(Node { alive: false, ..node(4, 0) }), false).contains("does not serve clients yet"));
         assert!(waits(&with(node(4, 0)), true).contains("1 partitions are being moved"));
@@ -188,12 +205,15 @@ mod tests {
         assert_eq!(waits(&with(node(4, 4)), false), "");
         assert!(waits(&with(Node { draining: true, ..node(4, 4) }), false).contains("--undo"));
         assert!(waits(&with(Node { leaving: true, ..node(4, 4) }), false).contains("leaving"));
+
         // One that is replaced by a node of its name counts no more; and nobody waits for a share that nobody gives.
         let mut replaced = with(Node { leaving: true, ..node(4, 0) });
         replaced.members.push(Node { id: 5, ..node(4, 0) });
         assert_eq!(waits(&replaced, false), "");
+
         replaced.missing_redundancy.get_or_insert_default().insert("5".to_owned(), "n4 is being replaced".to_owned());
         assert!(waits(&replaced, false).contains("being replaced"));
+
         let mut blocked = with(node(4, 0));
         blocked.members[1].alive = false;
         assert!(waits(&blocked, false).contains("down (n2)"));

@@ -72,6 +72,7 @@ pub fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
     if arguments.resources {
         return node_status::resources(&arguments.api, arguments.node.as_deref());
     }
+
     let api = Api::new(&arguments.api)?;
     let body = node_status::select(api.get("nodes")?, "name", arguments.node.as_deref())?;
     if arguments.api.json_lines {
@@ -79,9 +80,11 @@ pub fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
             serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
         return list.print_json_lines();
     }
+
     if arguments.api.json {
         return output::json(String::from_utf8_lossy(&body));
     }
+
     let Nodes { nodes } =
         serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
     let readiness = api.agent.get(format!("{}/readyz", api.url)).call();
@@ -92,6 +95,7 @@ pub fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
             output::print_stderr("without a quorum, the list may be out of date");
         }
     }
+
     let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
     let header = ["name", "id", "state", "zone", "partitions", "votes", "mesh"];
     output::print(output::table(&header, &rows, &mut Vec::new(), true))
@@ -105,6 +109,7 @@ fn row(node: &Node) -> Vec<String> {
         (false, false, true) => "alive",
         (false, false, false) => "down",
     };
+
     vec![
         node.name.clone(),
         node.id.to_string(),
@@ -121,19 +126,23 @@ pub fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     let path = format!("nodes/{name}/drain");
     let api = Api::new(&arguments.api)?;
     let shortfall = if arguments.undo { None } else { capacity::warn_of_shortfall(&api, name) };
+
     if arguments.undo {
         api.delete(&path)?;
     } else {
         api.send(Method::Post, &path, &[], "")?;
     }
+
     let members = api.read::<Nodes>("nodes").map(|list| list.nodes).unwrap_or_default();
     let is_leaving = members.iter().any(|node| node.name == *name && node.leaving);
     let mut sentence = drain_result(name, arguments.undo, is_leaving);
     let mut result = json!({ "name": name, "draining": !arguments.undo });
+
     if let Some(clients) = shortfall {
         sentence = format!("{sentence}\nabout {clients} of its clients will stay offline until a node has capacity");
         result["clients_without_capacity"] = json!(clients);
     }
+
     output::print_result(arguments.api.json, &result, sentence)
 }
 
@@ -245,12 +254,15 @@ impl Api {
             Method::Post => self.agent.post(target),
             Method::Put => self.agent.put(target),
         };
+
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
+
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
+
         self.read_response(request.header("Content-Type", "application/json").send(body))
     }
 
@@ -268,12 +280,15 @@ impl Api {
                 web_client::describe_error(&error, Port::Admin)
             ))
         };
+
         let mut response = answer.map_err(failed)?;
         self.findings.receive(response.headers());
+
         let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec().map_err(failed)?;
         if response.status().is_success() {
             return Ok(body);
         }
+
         let detail = serde_json::from_slice::<ProblemSummary>(&body).ok().and_then(|problem| problem.detail);
         let status = response.status().as_u16();
         Err(Failure::new(match detail {

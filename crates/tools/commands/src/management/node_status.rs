@@ -45,6 +45,7 @@ fn read_statuses(arguments: &ManagementArguments, name: Option<&str>) -> Result<
             printable(node)
         ));
     }
+
     Ok(list)
 }
 
@@ -53,6 +54,7 @@ pub(super) fn resources(arguments: &ManagementArguments, name: Option<&str>) -> 
     if arguments.json {
         return list.print_json(arguments.json_lines);
     }
+
     output::print(table(
         &["name", "version", "uptime", "cpu", "cores", "memory", "disk"],
         &list.body.nodes,
@@ -88,14 +90,17 @@ pub fn listeners(arguments: &ListArguments) -> Result<(), Failure> {
                 &accepting,
                 &optional(listener.connections),
             ]));
+
             let mut object = json!(listener);
             object["node"] = json!(node);
             objects.push(object);
         }
     }
+
     if arguments.api.json {
         return output::json_list("listeners", &objects, arguments.api.json_lines);
     }
+
     output::print(table(&["node", "listener", "address", "tls", "accepting", "connections"], rows, |row| row))
 }
 

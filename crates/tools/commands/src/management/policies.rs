@@ -56,15 +56,18 @@ fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
             GivenPolicyChange { moved: Some(name.clone()), place: Some(*place), dry_run: true, ..Default::default() };
         return policy_report::dry_run(api, &json!(change));
     }
+
     let body = json!(GivenPlace { place: *place }).to_string();
     let node = Api::new(api)?;
     node.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
+
     // A position past the end means last, so report where the policy is now.
     let Policies { policies, .. } = node.read("policies").unwrap_or_default();
     let sentence = match policies.iter().position(|policy| policy.name == *name) {
         Some(at) => format!("{} is now at position {at} (0 is first, {} is last)", printable(name), policies.len() - 1),
         None => format!("{} is moved", printable(name)),
     };
+
     output::print_result(api.json, &json!({ "name": name, "place": place }), sentence)
 }
 
@@ -74,9 +77,11 @@ fn remove(arguments: &PolicyRemoveArguments) -> Result<(), Failure> {
         let change = GivenPolicyChange { delete: Some(name.clone()), dry_run: true, ..Default::default() };
         return policy_report::dry_run(&arguments.api, &json!(change));
     }
+
     Api::new(&arguments.api)?.delete(&path(name))?;
     let removed = json!({ "name": name, "removed": true });
     output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))?;
+
     if name == "default_policy" && !arguments.api.json {
         output::print_stderr(
             "note: connecting, publishing and subscribing now depend on the other policies and \
@@ -84,6 +89,7 @@ fn remove(arguments: &PolicyRemoveArguments) -> Result<(), Failure> {
              policies explain`",
         );
     }
+
     Ok(())
 }
 
@@ -110,11 +116,13 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
     let (names, policies): (Vec<_>, Vec<_>) = by_name(read_policies(&arguments.file)?)?.into_iter().unzip();
     let options = GivenPolicyChange { place: arguments.place, dry_run: arguments.dry_run, ..Default::default() };
     let mut change = json!(options);
+
     // The user's documents are sent as written, because the node validates them and words the errors.
     change["set"] = json!(policies);
     if arguments.dry_run {
         return policy_report::dry_run(&arguments.api, &change);
     }
+
     let is_stored = match api.quiet().send(Method::Post, CHANGES_PATH, &[], &change.to_string()) {
         Ok(body) => {
             findings::print(&serde_json::from_slice::<PolicyChangeResult>(&body).unwrap_or_default().findings);
@@ -123,18 +131,21 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
         Err(failure) if arguments.place.is_none() && needs_separate_requests(&failure) => false,
         Err(failure) => return Err(failure),
     };
+
     for (name, policy) in names.iter().zip(&policies) {
         if !is_stored {
             api.send(Method::Put, &path(name), &[], &policy.to_string()).map_err(|failure| {
                 Failure::from_messages(failure.messages().iter().map(|why| format!("{name}: {why}")).collect())
             })?;
         }
+
         output::print_result(
             arguments.api.json,
             &json!({ "name": name, "set": true }),
             format_args!("{} is set", printable(name)),
         )?;
     }
+
     let stored: Policies = api.read("policies").unwrap_or_default();
     if let Some((first, second)) = first_out_of_order(&names, &stored.policies) {
         output::print_stderr(format_args!(
@@ -143,6 +154,7 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
             printable(second)
         ));
     }
+
     Ok(())
 }
 
@@ -160,6 +172,7 @@ fn by_name(policies: Vec<Value>) -> Result<Vec<(String, Value)>, Failure> {
     for policy in policies {
         let name = policy["name"].as_str().ok_or_else(|| Failure::new("a policy in the file has no name"))?.to_owned();
         check_keywords(&name, &policy)?;
+
         let position = *positions.entry(name.clone()).or_insert(named.len());
         if let Some((_, earlier)) = named.get_mut(position) {
             output::print_stderr(format_args!("warning: the file repeats {}; the last one applies", printable(&name)));
@@ -168,6 +181,7 @@ fn by_name(policies: Vec<Value>) -> Result<Vec<(String, Value)>, Failure> {
             named.push((name, policy));
         }
     }
+
     Ok(named)
 }
 
@@ -211,6 +225,7 @@ fn explain(arguments: &PolicyExplainArguments) -> Result<(), Failure> {
         ExplainAction::Pub => Action::Pub,
         ExplainAction::Sub => Action::Sub,
     };
+
     let query = json!(GivenQuestion {
         action,
         topic: arguments.topic.clone(),
@@ -224,18 +239,22 @@ fn explain(arguments: &PolicyExplainArguments) -> Result<(), Failure> {
         certificate: None,
         acl: None
     });
+
     let body = Api::new(&arguments.api)?.send(Method::Post, "policies/explain", &[], &query.to_string())?;
     if arguments.api.json {
         return output::json(String::from_utf8_lossy(&body));
     }
+
     let explained: Explained =
         serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a policy explanation"))?;
     let rule = explained.rule.map(|rule| format!(" {}", printable(&rule))).unwrap_or_default();
     let verdict = if explained.allowed { "allowed" } else { "denied" };
+
     if let (Some(username), false) = (&arguments.username, explained.stored_user) {
         output::print_stderr(format_args!(
             "no stored user is named {username}: it can connect only if another authenticator accepts it"
         ));
     }
+
     output::print(format!("{verdict} by {}{rule}\n", explained.decided_by.replace('_', " ")))
 }

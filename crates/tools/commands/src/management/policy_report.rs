@@ -18,11 +18,13 @@ pub(super) fn dry_run(arguments: &ManagementArguments, change: &Value) -> Result
     if arguments.json {
         return output::json(String::from_utf8_lossy(&body));
     }
+
     let Ok(PolicyChangeResult { order, unreachable, findings, impact: Some(impact), .. }) =
         serde_json::from_slice(&body)
     else {
         return Err(Failure::new("the response is not the result of a dry run"));
     };
+
     // Scripts read this summary, so it stays complete although the findings repeat parts of it.
     output::print(describe(&order, &unreachable, &impact))?;
     findings::print(&findings);
@@ -39,6 +41,7 @@ fn describe(order: &[String], unreachable: &[UnreachablePolicy], impact: &Policy
         format!("order: {}", list(order)),
         format!("affected clients: {} of {}", impact.clients_affected, impact.clients_checked),
     ];
+
     let counts = [
         ("clients that may no longer connect", impact.clients_losing_connect),
         ("clients that lose a permission to publish (at least)", impact.clients_losing_publish),
@@ -46,13 +49,16 @@ fn describe(order: &[String], unreachable: &[UnreachablePolicy], impact: &Policy
         ("subscriptions removed permanently (the cluster has not adopted format 8)", impact.subscriptions_removed),
         ("subscriptions resumed", impact.subscriptions_resumed),
     ];
+
     lines.extend(counts.iter().filter(|(_, count)| *count > 0).map(|(label, count)| format!("  {label}: {count}")));
     if !impact.examples.is_empty() {
         lines.push(format!("  for example: {}", list(&impact.examples)));
     }
+
     if !impact.complete {
         lines.push("warning: some clients could not be checked, so the counts may be too low".to_owned());
     }
+
     lines.extend(warnings(unreachable));
     lines.join("\n") + "\n"
 }

@@ -57,6 +57,7 @@ impl Status {
         let Some(Rebalance { state, reason, rate, disconnected, reconnected, .. }) = &self.body.rebalance else {
             return format!("no rebalance is running; {nodes}");
         };
+
         let reason = reason.as_ref().map(|reason| format!("\n{reason}")).unwrap_or_default();
         format!("{state}: {disconnected} disconnected at up to {rate}/s, {reconnected} reconnected; {nodes}{reason}")
     }
@@ -69,17 +70,21 @@ pub fn rebalance(arguments: &RebalanceArguments) -> Result<(), Failure> {
         let body = if arguments.cancel { api.delete(PATH)? } else { api.get(PATH)? };
         return print(&Status::parse(&body)?);
     }
+
     let options = json!(RebalanceRequest {
         rate: Some(arguments.rate),
         include_clean_sessions: arguments.include_clean_sessions
     });
+
     let mut status = Status::parse(&api.send(Method::Post, PATH, &[], &options.to_string())?)?;
     if arguments.no_wait {
         return print(&status);
     }
+
     output::print_stderr(
         "the rebalance continues if you interrupt this command; `rollcall rebalance --cancel` ends it",
     );
+
     let mut shown = String::new();
     while status.is(RebalanceState::Running) {
         if !arguments.api.json && shown != status.summary() {
@@ -88,6 +93,7 @@ pub fn rebalance(arguments: &RebalanceArguments) -> Result<(), Failure> {
         }
         status = poll(&api, status.started_at())?;
     }
+
     print(&status)?;
     if status.is(RebalanceState::Balanced) {
         Ok(())
@@ -102,6 +108,7 @@ fn poll(api: &Api, started_at: Option<u64>) -> Result<Status, Failure> {
     loop {
         #[allow(clippy::disallowed_methods, reason = "the progress can only be polled")]
         std::thread::sleep(POLL_INTERVAL);
+
         match api.get(PATH).and_then(|body| Status::parse(&body)) {
             Ok(status) if status.started_at() == started_at => return Ok(status),
             _ if failed_polls < FAILED_POLLS_MAX => failed_polls += 1,

@@ -23,9 +23,11 @@ pub fn list(arguments: &RefusalsArguments) -> Result<(), Failure> {
             printable(node)
         ));
     }
+
     if arguments.api.json {
         return found.print_json_lines();
     }
+
     let rows: Vec<Vec<String>> = found.body.refusals.iter().map(row).collect();
     output::print(output::table(&HEADER, &rows, &mut Vec::new(), true))
 }

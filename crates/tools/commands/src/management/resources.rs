@@ -185,6 +185,7 @@ fn set(
     if *dry_run {
         return dry_run_put(&resource.api, &resource.path(kind), &[], &body);
     }
+
     let stored = api.send(Method::Put, &resource.path(kind), &[], &body)?;
     let stored: Received<Resource> =
         serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;

@@ -134,6 +134,7 @@ fn clear(arguments: &RetainedFilterArguments) -> Result<(), Failure> {
             serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
         deleted += cleared.deleted;
         cursor = cleared.cursor;
+
         if cursor.is_none() {
             let sentence = format!("removed retained messages: {deleted}");
             return output::print_result(arguments.api.json, &json!({ "deleted": deleted }), sentence);
@@ -146,10 +147,12 @@ fn describe(RetainedMessage { message, stored_at, client_id }: &RetainedMessage)
         vec![vec!["topic".to_owned(), message.topic.clone()], vec!["qos".to_owned(), message.qos.to_string()]];
     rows.push(vec!["stored at".to_owned(), time(*stored_at)]);
     rows.push(vec!["publisher".to_owned(), optional(client_id.as_deref())]);
+
     let properties = json!(message.properties);
     for (name, value) in properties.as_object().into_iter().flatten() {
         rows.push(vec![name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)]);
     }
+
     rows.push(vec!["payload".to_owned(), payload::text(message)]);
     output::table(&["", ""], &rows, &mut Vec::new(), false)
 }

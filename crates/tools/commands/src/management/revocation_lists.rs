@@ -100,6 +100,7 @@ fn print_one(api: &ManagementArguments, response: &[u8]) -> Result<(), Failure> 
 fn set(SetArguments { file, issuer, api }: &SetArguments, dry_run: bool) -> Result<(), Failure> {
     let invalid = |file: &Path, error: PemError| Failure::new(format!("{}: {error}", file.display()));
     let pem = Pem::parse_revocation_list(&read(file)?).map_err(|error| invalid(file, error))?;
+
     // Only lists and certificates are sent, because a CA's file may also hold its key.
     let lists = pem.revocation_lists_pem().map_err(|error| invalid(file, error))?;
     let mut issuers = pem.certificates_pem().unwrap_or_default();
@@ -107,10 +108,13 @@ fn set(SetArguments { file, issuer, api }: &SetArguments, dry_run: bool) -> Resu
         let certificates = Pem::parse(&read(issuer)?).and_then(|pem| pem.certificates_pem());
         issuers.push_str(&certificates.map_err(|error| invalid(issuer, error))?);
     }
+
     lists.iter().try_for_each(|list| check_size(file, list.len() + issuers.len()))?;
     let client = Api::streaming(api, IMPORT_IDLE_TIMEOUT)?;
+
     // A node that rejects the credentials closes the connection during a large upload, which would hide the cause.
     client.get(PATH)?;
+
     // A rejected list must not hold back the revocations of other CAs.
     let mut errors: Vec<String> = Vec::new();
     for (index, list) in lists.iter().enumerate() {
@@ -120,6 +124,7 @@ fn set(SetArguments { file, issuer, api }: &SetArguments, dry_run: bool) -> Resu
         }
         errors.extend(failure.messages().iter().map(|why| format!("list {} of {}: {why}", index + 1, lists.len())));
     }
+
     if errors.is_empty() { Ok(()) } else { Err(Failure::from_messages(errors)) }
 }
 
@@ -140,6 +145,7 @@ fn read(file: &Path) -> Result<Vec<u8>, Failure> {
         true => io::stdin().take(limit).read_to_end(&mut bytes),
         false => File::open(file).and_then(|opened| opened.take(limit).read_to_end(&mut bytes)),
     };
+
     check_size(file, read.map_err(|error| Failure::io(format_args!("cannot read {}", file.display()), &error))?)?;
     Ok(bytes)
 }

@@ -75,13 +75,16 @@ fn show(
             }
         }
     }
+
     if api.json {
         return output::json(session.json);
     }
+
     output::print(table(&HEADER, [&session.body], row))?;
     if queue.messages.is_empty() {
         return Ok(());
     }
+
     output::print(format_args!("\n{}", queue_table(&queue)))
 }
 
@@ -105,6 +108,7 @@ fn row(session: &Session) -> Vec<String> {
         None => ("away", "never".to_owned()),
     };
     let Session { client_id, username, subscriptions, queued_messages, queued_bytes, .. } = session;
+
     // Older releases do not count dropped messages.
     let dropped = optional(session.dropped_messages);
     cells(&[client_id, &state, username, subscriptions, queued_messages, queued_bytes, &expires, &dropped])

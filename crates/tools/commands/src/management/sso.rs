@@ -75,27 +75,33 @@ pub fn login(arguments: &SignInArguments) -> Result<(), Failure> {
         Some(name) => name.clone(),
         None => only_provider(&api.read::<SignInOptions>("sign-in")?.providers)?,
     };
+
     let flow: DeviceFlow = post(&api, "sign-in/device-flow", &GivenDeviceFlow { provider: provider.clone() })?;
     output::print_stderr(format_args!(
         "open {} and confirm the code {}",
         printable(&flow.url),
         printable(&flow.user_code)
     ));
+
     let SignInSession { token, user, expires_at } = await_approval(&api, provider, flow)?;
     let signed_in = Api { authorization: Some(format!("Bearer {token}")), ..api.clone() };
     let replaced = sign_ins::token(&api.url)?;
     sign_ins::save(&api.url, Some(token))?;
+
     if replaced.is_some_and(|token| end_session(&api, &token).is_err()) {
         output::print_stderr("warning: the previous sign-in could not be revoked, and is valid until it expires");
     }
+
     let mut sentence = format!("signed in as {} with role {}", printable(&user.name), user.role);
     let mut result = json!({ "name": user.name, "role": user.role, "expires_at": expires_at });
+
     // The sign-in is saved, so it has succeeded even if this request fails.
     if let Ok(Whoami { scopes, fleets, .. }) = signed_in.read::<Whoami>("whoami") {
         sentence.push_str(&limits(scopes.as_deref(), fleets.as_deref()));
         result["scopes"] = json!(scopes);
         result["fleets"] = json!(fleets);
     }
+
     let sentence = format!("{sentence} until {}", utc(expires_at));
     output::print_result(arguments.api.json, &result, sentence)
 }
@@ -115,6 +121,7 @@ fn await_approval(api: &Api, provider: String, flow: DeviceFlow) -> Result<SignI
     while Instant::now() < deadline {
         #[allow(clippy::disallowed_methods, reason = "the device flow can only be polled")]
         std::thread::sleep(interval);
+
         match post::<DeviceFlowStatus>(api, "sign-in/device-code", &code) {
             Ok(DeviceFlowStatus { session: Some(session), .. }) => return Ok(session),
             Ok(DeviceFlowStatus { slow_down: true, .. }) => interval += SLOW_DOWN_STEP,
@@ -125,6 +132,7 @@ fn await_approval(api: &Api, provider: String, flow: DeviceFlow) -> Result<SignI
             Err(failure) => return Err(failure),
         }
     }
+
     Err(Failure::new("the code expired before it was confirmed; run `rollcall login` again"))
 }
 
@@ -142,6 +150,7 @@ pub fn logout(SignOutArguments { api: arguments }: &SignOutArguments) -> Result<
         let sentence = format!("not signed in to {}", api.url);
         return output::print_result(arguments.json, &json!({ "signed_out": false }), sentence);
     };
+
     sign_ins::save(&api.url, None)?;
     end_session(&api, &token).inspect_err(|_| {
         output::print_stderr("the token is deleted from this machine, but is valid until it expires or is revoked");
@@ -157,6 +166,7 @@ pub fn run(SsoCommand::Test(arguments): &SsoCommand) -> Result<(), Failure> {
         let result = if check.passed { "ok" } else { "FAILED" };
         format!("{result:<7}{}: {}", printable(&check.name), printable(&check.detail))
     });
+
     output::print_result(arguments.api.json, &json!(test), lines.collect::<Vec<_>>().join("\n"))?;
     match test.checks.iter().all(|check| check.passed) {
         true => Ok(()),

@@ -182,6 +182,7 @@ pub fn run(command: &SubscriptionsCommand) -> Result<(), Failure> {
                 ..GivenSubscription::default()
             });
             Api::new(api)?.send(Method::Post, &path(id), &[], &body.to_string())?;
+
             let sentence = format!("{} is subscribed to {}", printable(id), printable(filter));
             output::print_result(api.json, &json!({ "client_id": id, "filter": filter, "added": true }), sentence)
         }
@@ -208,6 +209,7 @@ fn group_row(group: &SharedGroup) -> Vec<String> {
         true => member.client_id.clone(),
         false => format!("{} (offline)", member.client_id),
     };
+
     let more = group.more_members.then(|| "…".to_owned());
     let members: Vec<String> = group.members.iter().map(member).chain(more).collect();
     let mut row = cells(&[&group.group, &group.filter, &optional(group.condition_id.as_ref()), &group.lag]);

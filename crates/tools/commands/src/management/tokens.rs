@@ -115,6 +115,7 @@ fn create(CreateArguments { role, scope, fleet, expires_in, remark, api }: &Crea
         Some(name) => serde_json::from_value(json!(name)).map_err(|error| Failure::new(error.to_string()))?,
         None => Role::lowest_for(scope),
     };
+
     let body = json!(GivenToken {
         role,
         scopes: (!scope.is_empty()).then(|| scope.clone()),
@@ -123,12 +124,14 @@ fn create(CreateArguments { role, scope, fleet, expires_in, remark, api }: &Crea
         expires_at: None,
         expires_in_s: expires_in.map(|ms| ms / 1000)
     });
+
     let response = Api::new(api)?.send(Method::Post, "tokens", &[], &body.to_string())?;
     let issued: Received<Issued> =
         serde_json::from_slice(&response).map_err(|_| Failure::new("the response is not a token"))?;
     if api.json {
         return output::json(issued.json);
     }
+
     // Standard output holds only the token, so that a script can capture it.
     let Token { id, scopes, fleets, .. } = issued.body.shown;
     let limits = limits(scopes.as_deref(), fleets.as_deref());
@@ -136,5 +139,6 @@ fn create(CreateArguments { role, scope, fleet, expires_in, remark, api }: &Crea
         "created token {} with role {role}{limits}; it cannot be shown again",
         printable(&id)
     ));
+
     output::line(issued.body.token)
 }

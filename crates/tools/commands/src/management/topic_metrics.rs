@@ -34,9 +34,11 @@ fn list(ListArguments { api }: &ListArguments) -> Result<(), Failure> {
     for node in &list.body.unanswered {
         output::print_stderr(format_args!("{} did not respond: its counts are missing", printable(node)));
     }
+
     if api.json {
         return list.print_json(api.json_lines);
     }
+
     let header = ["name", "filter", "received", "received bytes", "sent", "sent bytes", "undelivered"];
     output::print(table(&header, list.body.topics, |one| {
         cells(&[

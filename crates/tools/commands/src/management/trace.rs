@@ -61,12 +61,15 @@ fn follow(
         if read.map_err(|error| Failure::io("the trace was interrupted", &error))? == 0 {
             return Err(Failure::new("the trace was interrupted: the node closed the connection"));
         }
+
         if line.trim_ascii().is_empty() {
             continue;
         }
+
         let record: Received<PacketTraceLine> = serde_json::from_slice(&line)
             .map_err(|error| format!("the trace was interrupted by an invalid line: {error}"))?;
         show(&record)?;
+
         if matches!(&record.body, PacketTraceLine::Notice(notice) if notice.notice == "ended") {
             return Ok(());
         }
@@ -100,6 +103,7 @@ mod tests {
             "at": 0, "node": "n1", "client_id": "a\n", "address": "x", "direction": "in", "packet": "PUBLISH",
             "summary": "qos=0", "payload": "\u{1b}",
         });
+
         assert_eq!(
             line(&serde_json::from_value(packet).unwrap()),
             "1970-01-01T00:00:00.000Z  n1  a\\u{a}  x  in   PUBLISH      qos=0  \\u{1b}"

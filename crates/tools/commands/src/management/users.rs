@@ -53,6 +53,7 @@ fn list(arguments: &UserListArguments) -> Result<(), Failure> {
     let filters = parameters(&[("search", &arguments.search), ("role", &role)]);
     let mut objects = Vec::new();
     let mut users = Vec::new();
+
     let mut after = String::new();
     loop {
         let page: Received<Users> = api.read(&format!("users?limit={PAGE_SIZE}{filters}{after}"))?;
@@ -61,14 +62,17 @@ fn list(arguments: &UserListArguments) -> Result<(), Failure> {
         } else {
             users.extend(page.body.users);
         }
+
         match page.body.next {
             Some(next) => after = format!("&after={}", encode_segment(&next)),
             None => break,
         }
     }
+
     if arguments.api.json {
         return output::json_list("users", &objects, arguments.api.json_lines);
     }
+
     print_table(users)
 }
 
@@ -91,6 +95,7 @@ fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(
         Err(failure) if matches!(failure.messages(), [why] if why.starts_with("404:")) => false,
         Err(failure) => return Err(failure),
     };
+
     let password = password_to_set(arguments, !exists || role.is_none())?;
     let keeps_password = password.is_none();
     let body = json!(GivenUser { role, password: password.clone(), ..GivenUser::default() }).to_string();
@@ -102,11 +107,14 @@ fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(
         }
         return Ok(());
     }
+
     let user: Received<User> = serde_json::from_slice(&api.send(Method::Put, &path, &[], &body)?)
         .map_err(|_| Failure::new("the response is not a user"))?;
+
     if let Some(password) = &password {
         warn_about_password(name, password);
     }
+
     let name = printable(name);
     let role = &user.body.role;
     let sentence = match (exists, keeps_password) {
@@ -114,6 +122,7 @@ fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(
         (true, false) => format!("{name} has role {role} and the new password"),
         (true, true) => format!("{name} has role {role}; the password is unchanged"),
     };
+
     output::print_result(arguments.api.json, &user.json, sentence)
 }
 
@@ -125,6 +134,7 @@ fn password_to_set(arguments: &UserSetArguments, is_required: bool) -> Result<Op
             .map(Some)
             .map_err(|why| Failure::new(format!("cannot use the input of --password-stdin: {why}")));
     }
+
     let may_have_input = io::stdin().as_fd().try_clone_to_owned().is_ok_and(|input| is_redirected(&File::from(input)));
     if let Some(password) = &arguments.new_password {
         if may_have_input {
@@ -134,6 +144,7 @@ fn password_to_set(arguments: &UserSetArguments, is_required: bool) -> Result<Op
         }
         return Ok(Some(password.clone()));
     }
+
     match (is_required, may_have_input) {
         (true, _) if io::stdin().is_terminal() => {
             output::print_stderr("type the new password, which will be visible, and press Enter");
@@ -165,6 +176,7 @@ fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
     let role = arguments.role.to_model();
     let password = password(&arguments.new)?;
     let body = json!(GivenUser { role: Some(role), password: Some(password.clone()), ..GivenUser::default() });
+
     // `If-None-Match` prevents overwriting an existing user's password.
     let sent = Api::new(&arguments.api)?.send(Method::Put, &path(name), &[("If-None-Match", "*")], &body.to_string());
     sent.map_err(|failure| match failure.messages() {
@@ -174,6 +186,7 @@ fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
         _ => failure,
     })?;
     warn_about_password(name, &password);
+
     let added = json!({ "username": name, "role": role });
     output::print_result(arguments.api.json, &added, format_args!("{} is added with role {role}", printable(name)))
 }
@@ -183,12 +196,15 @@ fn change_role(Change { of: arguments, dry_run }: &Change<UserRoleArguments>) ->
     let role = arguments.role.to_model();
     let api = Api::new(&arguments.api)?;
     let path = path(name);
+
     // Fail if the user does not exist: creating one would require a password.
     api.get(&path)?;
+
     let body = json!(GivenUser { role: Some(role), ..GivenUser::default() });
     if *dry_run {
         return dry_run_put(&arguments.api, &path, &[], &body.to_string());
     }
+
     api.send(Method::Put, &path, &[("If-Match", "*")], &body.to_string())?;
     let changed = json!({ "username": name, "role": role });
     output::print_result(arguments.api.json, &changed, format_args!("{} has role {role}", printable(name)))
@@ -225,13 +241,16 @@ fn password(arguments: &NewPasswordArguments) -> Result<String, Failure> {
     if let Some(password) = &arguments.new_password {
         return Ok(password.clone());
     }
+
     let mut line = Vec::new();
     let mut input = io::stdin().lock().take(PASSWORD_LINE_BYTES_MAX);
     input.read_until(b'\n', &mut line).map_err(|error| Failure::io("cannot read standard input", &error))?;
+
     // A line feed has a second byte in little-endian UTF-16.
     if line.starts_with(&[0xFF, 0xFE]) && line.ends_with(b"\n") {
         line.push(0);
     }
+
     let text = SecretFile::read(&line[..]).map_err(|why| format!("cannot read standard input: {why}"))?;
     let missing = "no password given; use --new-password, ROLLCALL_NEW_PASSWORD or a line on standard input";
     text.secret().map_err(|_| Failure::new(missing))

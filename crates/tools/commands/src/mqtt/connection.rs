@@ -49,6 +49,7 @@ impl Connection {
             ca_option: "--ca-file",
             user_option: "--user",
         };
+
         let socket = Socket::open(&address, target.ca_file.as_deref(), advice, timeout).map_err(failed)?;
         let login = target.user.as_ref().map(|user| v5::Login::new(user, target.password.clone().unwrap_or_default()));
         Connection::over(socket, arguments.protocol, arguments.client_id.clone(), login, timeout).map_err(failed)
@@ -71,6 +72,7 @@ impl Connection {
             silent_since: None,
             client_id: client_id.unwrap_or_else(random_client_id),
         };
+
         connection.limits = connection.handshake(login, Instant::now() + timeout)?;
         Ok(connection)
     }
@@ -79,16 +81,19 @@ impl Connection {
         if login.as_ref().is_some_and(|login| login.username.len().max(login.password.len()) > FIELD_BYTES_MAX) {
             return Err(format!("the user name or password is longer than {FIELD_BYTES_MAX} bytes"));
         }
+
         let option = self.socket.advice.user_option;
         let hint = if login.is_none() { format!("; no {option} was given") } else { String::new() };
         let client_id = self.client_id.clone();
         let connect = v5::Connect { keep_alive: KEEP_ALIVE_S, client_id, clean_start: true, properties: None };
         self.send_packet(v5::Packet::Connect(connect, None, login))?;
+
         let read = self.fill(deadline);
         if self.buffer.first() != Some(&CONNACK_BYTE) {
             let what = read.err().unwrap_or_else(|| "no CONNACK was received".to_owned());
             return Err(explain_wrong_port(&self.buffer, self.socket.is_tls(), &what, self.socket.advice.port));
         }
+
         match self.receive(Some(deadline))? {
             Some(Incoming::ConnAck(result)) => result.map_err(|why| format!("rejected: {why}{hint}")),
             _ => Err("no CONNACK was received".to_owned()),
@@ -123,18 +128,22 @@ impl Connection {
                 Some(packet) => return Ok(Some(packet)),
                 None => {}
             }
+
             let now = Instant::now();
             if deadline.is_some_and(|deadline| now >= deadline) {
                 return Ok(None);
             }
+
             if self.silent_since.is_some_and(|since| now >= since + PING_TIMEOUT) {
                 return Err("the server stopped responding".to_owned());
             }
+
             if now >= self.last_ping + ping_interval {
                 self.send(&wire::PINGREQ)?;
                 self.last_ping = now;
                 self.silent_since.get_or_insert(now);
             }
+
             let next_ping = self.last_ping + ping_interval;
             self.fill(deadline.map_or(next_ping, |deadline| deadline.min(next_ping)))?;
         }
@@ -153,6 +162,7 @@ impl Connection {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Err(CLOSED.to_owned()),
             Err(error) => return Err(format!("{CLOSED}: {error}")),
         }
+
         Ok(())
     }
 

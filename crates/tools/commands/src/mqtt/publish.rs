@@ -25,15 +25,18 @@ pub fn run(arguments: &PubArguments) -> Result<(), Failure> {
     if properties.is_some() && arguments.connect.protocol == Protocol::V311 {
         return Err(Failure::new("properties require MQTT 5; remove them or --protocol 3.1.1"));
     }
+
     let payload = read_payload(arguments.payload.as_deref(), arguments.file.as_deref())?;
     let bytes = payload.len();
     let qos = arguments.qos;
     let topic = printable(&arguments.topic);
+
     let message = v5::Publish {
         retain: arguments.retain,
         pkid: if qos == 0 { 0 } else { PACKET_ID },
         ..v5::Publish::new(arguments.topic.as_str(), wire::qos(qos), payload, properties)
     };
+
     let timeout = Duration::from_secs(arguments.timeout_s);
     let mut connection = Connection::open(&arguments.connect, timeout)?;
     let client_id = connection.client_id.clone();
@@ -42,6 +45,7 @@ pub fn run(arguments: &PubArguments) -> Result<(), Failure> {
         _ => await_acknowledgement(&mut connection, qos, Instant::now() + timeout)
             .map_err(|why| format!("{why}; see `rollcall clients show {}`", printable(&client_id))),
     });
+
     connection.close();
     let may_have_matched = outcome.map_err(|why| format!("publishing to {topic} failed: {why}"))?;
     let result = match (qos, may_have_matched) {
@@ -49,6 +53,7 @@ pub fn run(arguments: &PubArguments) -> Result<(), Failure> {
         (_, true) => "acknowledged",
         (_, false) => "acknowledged, but no subscriber matched",
     };
+
     let object = json!({
         "client_id": client_id,
         "topic": arguments.topic,
@@ -57,6 +62,7 @@ pub fn run(arguments: &PubArguments) -> Result<(), Failure> {
         "acknowledged": qos > 0,
         "no_matching_subscribers": !may_have_matched,
     });
+
     output::print_result(arguments.json, &object, format_args!("{topic}: {result}"))
 }
 
@@ -83,6 +89,7 @@ fn await_acknowledgement(connection: &mut Connection, qos: u8, deadline: Instant
 
 pub(crate) fn read_payload(text: Option<&OsStr>, file: Option<&Path>) -> Result<Vec<u8>, Failure> {
     let Some(path) = file else { return Ok(text.unwrap_or_default().as_bytes().to_vec()) };
+
     let mut bytes = Vec::new();
     let limit = u64::from(PACKET_BYTES_MAX);
     let read = match path.as_os_str() == "-" {
@@ -90,9 +97,11 @@ pub(crate) fn read_payload(text: Option<&OsStr>, file: Option<&Path>) -> Result<
         false => File::open(path).and_then(|file| file.take(limit + 1).read_to_end(&mut bytes)),
     };
     read.map_err(|error| Failure::io(format_args!("cannot read {}", path.display()), &error))?;
+
     if bytes.len() as u64 > limit {
         return Err(Failure::new(format!("{} exceeds MQTT's limit of {limit} bytes", path.display())));
     }
+
     Ok(bytes)
 }
 
@@ -106,5 +115,6 @@ fn properties(arguments: &PropertyArguments) -> Option<v5::PublishProperties> {
         content_type: arguments.content_type.clone(),
         ..v5::PublishProperties::default()
     };
+
     (properties != v5::PublishProperties::default()).then_some(properties)
 }

@@ -60,6 +60,7 @@ fn connect(arguments: &OtherBrokerArguments) -> Result<Connection, Failure> {
     if arguments.from.contains('@') {
         return Err(Failure::new("--from must not contain credentials; use --from-user and --from-password-file"));
     }
+
     let address = Address::parse(&arguments.from).map_err(|why| format!("--from: {why}"))?;
     let password = arguments.from_password_file.as_deref().map(read_secret_file).transpose();
     let password = password.map_err(|why| format!("cannot read --from-password-file: {why}"))?;
@@ -76,6 +77,7 @@ pub(crate) fn read(arguments: &OtherBrokerArguments) -> Result<Vec<Message>, Fai
     let failed = |why| format!("cannot read from {}: {why}", arguments.from);
     let filters = arguments.filter.iter().map(|filter| v5::Filter::new(filter, wire::qos(0))).collect();
     connection.send_packet(v5::Packet::Subscribe(v5::Subscribe { pkid: PACKET_ID, filters, properties: None }))?;
+
     let mut messages = BTreeMap::new();
     let mut bytes = 0;
     let mut is_subscribed = false;
@@ -95,11 +97,14 @@ pub(crate) fn read(arguments: &OtherBrokerArguments) -> Result<Vec<Message>, Fai
             }
             _ => continue,
         }
+
         deadline = Instant::now() + Duration::from_secs(arguments.idle_s);
     }
+
     connection.close();
     if !is_subscribed {
         return Err(Failure::new("the subscription was not acknowledged in time"));
     }
+
     Ok(messages.into_values().map(|message| to_model(&message)).collect())
 }

@@ -40,9 +40,11 @@ impl Socket {
         let mut tcp = connect(address, advice.unreachable, timeout)?;
         let configured = tcp.set_nodelay(true).and(tcp.set_write_timeout(Some(timeout)));
         configured.and(tcp.set_read_timeout(Some(timeout))).map_err(|error| error.to_string())?;
+
         while let Some(tls) = tls.as_mut().filter(|tls| tls.is_handshaking()) {
             tls.complete_io(&mut tcp).map_err(|error| explain_handshake(&error, advice))?;
         }
+
         Ok(Socket { advice, tcp, tls })
     }
 
@@ -77,6 +79,7 @@ fn connect(address: &Address, advice: &str, timeout: Duration) -> Result<TcpStre
             Err(error) => why = format!("{error}; {advice}"),
         }
     }
+
     Err(why)
 }
 
@@ -90,6 +93,7 @@ fn explain_handshake(error: &io::Error, advice: Advice) -> String {
     if let Some(cause) = rollcall_outbound_tls::certificate_error::explain(&error.to_string(), advice.ca_option) {
         return format!("the TLS handshake failed: {cause}");
     }
+
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidMessage(_)) | None => {
             let what = if is_timeout(error) { "timed out" } else { "failed" };

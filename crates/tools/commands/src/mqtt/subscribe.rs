@@ -23,11 +23,13 @@ pub fn run(arguments: &SubArguments) -> Result<(), Failure> {
     if arguments.condition.is_some() && arguments.connect.protocol == Protocol::V311 {
         return Err(Failure::new("--where requires MQTT 5; remove it or --protocol 3.1.1"));
     }
+
     let duration = arguments.timeout_s.map(|seconds| Duration::from_secs(seconds.into()));
     let timeout = duration.map_or(RESPONSE_TIMEOUT, |duration| duration.min(RESPONSE_TIMEOUT));
     let end = duration.map(|duration| Instant::now() + duration);
     let mut connection = Connection::open(&arguments.connect, timeout)?;
     connection.send_packet(subscription(arguments))?;
+
     let result = print_messages(&mut connection, arguments, Instant::now() + timeout, end);
     connection.close();
     result
@@ -51,6 +53,7 @@ fn print_messages(
     let mut subscribed = false;
     let mut received = 0;
     let wanted = arguments.count.unwrap_or(u64::MAX);
+
     // Messages may arrive before SUBACK, which must still be checked.
     while !subscribed || received < wanted {
         match connection.receive(if subscribed { end } else { Some(suback_deadline) })? {
@@ -66,6 +69,7 @@ fn print_messages(
                 let object = to_model(&message);
                 if arguments.json { output::json(json!(object)) } else { output::line(as_line(&object)) }?;
                 received += 1;
+
                 // Acknowledge only what was printed, so that a shared group can redeliver the rest.
                 match message.qos {
                     QoS::AtMostOnce => {}
@@ -77,6 +81,7 @@ fn print_messages(
             Some(_) => {}
         }
     }
+
     Ok(())
 }
 
@@ -99,10 +104,12 @@ pub(super) fn to_model(message: &v5::Publish) -> Message {
         correlation_data_base64: all.correlation_data.map(|data| STANDARD.encode(data)),
         user_properties: all.user_properties.into_iter().map(|(name, value)| UserProperty { name, value }).collect(),
     };
+
     let (payload, payload_base64) = match str::from_utf8(&message.payload) {
         Ok(text) => (Some(text.to_owned()), None),
         Err(_) => (None, Some(STANDARD.encode(&message.payload))),
     };
+
     let topic = String::from_utf8_lossy(&message.topic).into_owned();
     Message { topic, payload, payload_base64, qos: message.qos as u8, retain: message.retain, properties }
 }

@@ -48,6 +48,7 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let progress = progress(arguments);
     let mut printer = Printer { json: arguments.json, widths: Vec::new(), header_printed: false };
     let mut failed = 0_u64;
+
     let mut batch = Vec::with_capacity(BATCH_IDS);
     let mut warnings = 0;
     let mut warn = |warning: String| {
@@ -56,25 +57,30 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
             progress.suspend(|| output::print_stderr(warning));
         }
     };
+
     let mut finish = |batch: &mut Vec<InputId>| -> Result<(), Failure> {
         let query = |ids: &[String]| query_ids(&questioner, ids, usize::from(arguments.concurrency), &progress);
         let (ids, outcomes) = resolve(std::mem::take(batch), query, &mut warn);
         failed += outcomes.iter().filter(|outcome| outcome.is_err()).count() as u64;
         if ids.is_empty() { Ok(()) } else { progress.suspend(|| printer.print(&ids, &outcomes)) }
     };
+
     let mut bytes = 0;
     for id in ids(&arguments.ids) {
         let id = id?;
         bytes += id.1.len();
         batch.push(id);
+
         if batch.len() == BATCH_IDS || bytes >= BATCH_BYTES {
             finish(&mut batch)?;
             bytes = 0;
         }
     }
+
     if !batch.is_empty() {
         finish(&mut batch)?;
     }
+
     progress.finish_and_clear();
     match failed {
         0 => Ok(()),
@@ -89,6 +95,7 @@ fn ids(arguments: &[String]) -> impl Iterator<Item = Result<InputId, Failure>> {
         if argument != STDIN {
             return Box::new(std::iter::once(Ok((None, argument.clone()))));
         }
+
         let lines = rollcall_text_files::lines(io::stdin().lock());
         Box::new(lines.map(|line| match line {
             Ok((number, text)) => Ok((Some(number), text)),
@@ -108,6 +115,7 @@ fn resolve(
     let first = query(&texts);
     let mut ids = Vec::new();
     let mut outcomes = Vec::new();
+
     let mut changed = Vec::new();
     for ((number, text), mut outcome) in numbers.into_iter().zip(texts).zip(first) {
         // A 400 means that the line is too long for a client id, as a row with many columns can be.
@@ -115,6 +123,7 @@ fn resolve(
             &outcome,
             Ok(ClientStatus { epoch: None, online: false, .. }) | Err(QueryError::Refused { status: 400, .. })
         );
+
         let id = match number.filter(|_| is_unknown).map(|number| (number, parse_line(number, &text))) {
             None => text.clone(),
             Some((_, ParsedLine::Id(id))) => id,
@@ -132,22 +141,27 @@ fn resolve(
                 text.clone()
             }
         };
+
         if id != text {
             changed.push(ids.len());
         }
+
         ids.push(id);
         outcomes.push(outcome);
     }
+
     let again: Vec<String> = changed.iter().map(|row| ids[*row].clone()).collect();
     for (row, outcome) in changed.into_iter().zip(query(&again)) {
         outcomes[row] = outcome;
     }
+
     (ids, outcomes)
 }
 
 fn progress(arguments: &StatusArguments) -> ProgressBar {
     let from_stdin = arguments.ids.iter().any(|id| id == STDIN);
     let total = (!from_stdin).then_some(arguments.ids.len() as u64);
+
     // If the table is printed to the terminal, it already shows the progress.
     let wanted = (from_stdin || arguments.ids.len() >= PROGRESS_IDS_MIN) && !io::stdout().is_terminal();
     let target = if wanted { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
@@ -155,6 +169,7 @@ fn progress(arguments: &StatusArguments) -> ProgressBar {
         Some(_) => "{bar:40} {pos}/{len} queried, {per_sec}, {eta} left",
         None => "{spinner} {pos} queried, {per_sec}",
     };
+
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::with_draw_target(total, target).with_style(style)
 }
@@ -171,6 +186,7 @@ fn query_ids(
         ..=SINGLE_QUERIES_MAX => BatchOutcome::QueryIndividually { retries: questioner.retries() },
         _ => questioner.query_batch(ids),
     };
+
     let outcomes = match together {
         BatchOutcome::Statuses(answers) => answers.into_iter().map(Ok).collect(),
         BatchOutcome::Failed(no_answer) => ids.iter().map(|_| Err(no_answer.clone())).collect(),
@@ -178,6 +194,7 @@ fn query_ids(
             return query_individually(|id| questioner.query(id, retries), ids, concurrency, progress);
         }
     };
+
     progress.inc(ids.len() as u64);
     outcomes
 }
@@ -205,6 +222,7 @@ fn query_individually(
             });
         }
     });
+
     let mut outcomes = outcomes.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     outcomes.sort_by_key(|(place, _)| *place);
     outcomes.into_iter().map(|(_, outcome)| outcome).collect()
@@ -223,6 +241,7 @@ impl Printer {
                 ids.iter().zip(outcomes).map(|(id, outcome)| as_json(id, outcome).to_string()).collect();
             return output::json(lines.join("\n"));
         }
+
         let rows: Vec<Vec<String>> = ids.iter().zip(outcomes).map(|(id, outcome)| as_row(id, outcome)).collect();
         let header = ["client id", "status", "node", "epoch"];
         let text = output::table(&header, &rows, &mut self.widths, !self.header_printed);
@@ -273,6 +292,7 @@ mod tests {
             let online = ["V1", "a,b "].contains(&id.as_str());
             Ok(ClientStatus { online, node: None, epoch: online.then_some(1), partition: None, index: None })
         };
+
         let batch = (1..).zip(lines).map(|(number, line)| (Some(number), (*line).to_owned())).collect();
         let mut warnings = Vec::new();
         let (ids, outcomes) = resolve(batch, |ids| ids.iter().map(answer).collect(), |warning| warnings.push(warning));

@@ -113,9 +113,11 @@ impl StatusClient {
         if url.len() <= TARGET_BYTES_MAX {
             return with_retries(retries, || self.get(&url));
         }
+
         if self.batch_unsupported.load(Relaxed) {
             return Err(QueryError::TooLong);
         }
+
         let ids = [id.to_owned()];
         match with_retries(retries, || self.post(&ids)) {
             Ok(answers) => answers.into_iter().next().ok_or(QueryError::Malformed),
@@ -129,6 +131,7 @@ impl StatusClient {
         if self.batch_unsupported.load(Relaxed) {
             return BatchOutcome::QueryIndividually { retries: self.retries };
         }
+
         match with_retries(self.retries, || self.post(ids)) {
             Ok(answers) => BatchOutcome::Statuses(answers),
             Err(no_answer) if no_answer.is_unsupported_endpoint() => {
@@ -154,6 +157,7 @@ impl StatusClient {
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
+
         let (response, body) = read_response(request.call(), RESPONSE_BYTES_MAX)?;
         let OnlineStatus { online } = serde_json::from_slice(&body).map_err(|_| QueryError::Malformed)?;
         let headers = response.headers();
@@ -172,13 +176,16 @@ impl StatusClient {
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
+
         let sent = request.send(json!(StatusBatchRequest { client_ids: ids.to_vec() }).to_string());
         let (_, body) = read_response(sent, BATCH_RESPONSE_BYTES_MAX)?;
         let StatusBatch { results } = serde_json::from_slice(&body).map_err(|_| QueryError::Malformed)?;
+
         // The results must match the requested ids, or a status could be shown for the wrong client.
         if !results.iter().map(|one| &one.client_id).eq(ids) {
             return Err(QueryError::Malformed);
         }
+
         let answer = |one: StatusBatchEntry| ClientStatus {
             online: one.online,
             node: one.node,
@@ -186,6 +193,7 @@ impl StatusClient {
             partition: None,
             index: None,
         };
+
         Ok(results.into_iter().map(answer).collect())
     }
 }
@@ -221,12 +229,14 @@ fn read_response(
             (404, None) => format!("; {}", Port::Data.advice()),
             _ => String::new(),
         };
+
         let code = code.unwrap_or_else(|| {
             response.status().canonical_reason().unwrap_or("refused").to_lowercase().replace(' ', "_")
         });
         let retry_after = numeric_header(response.headers(), "retry-after").map(Duration::from_secs);
         return Err(QueryError::Refused { status, code, hint, retry_after });
     }
+
     Ok((response, body))
 }
 

@@ -21,12 +21,14 @@ pub(super) fn next_event(stream: &mut impl BufRead) -> io::Result<Option<Event>>
     loop {
         line.clear();
         stream.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
+
         let Some(b'\n') = line.pop() else {
             return match line.len() as u64 + 1 >= LINE_BYTES_MAX {
                 true => Err(io::Error::new(io::ErrorKind::InvalidData, "a line in the event stream is too long")),
                 false => Ok(None),
             };
         };
+
         let text = str::from_utf8(&line)
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the stream is not UTF-8"))?
             .trim_end_matches('\r');
@@ -36,6 +38,7 @@ pub(super) fn next_event(stream: &mut impl BufRead) -> io::Result<Option<Event>>
             }
             continue;
         }
+
         let (name, value) = text.split_once(':').unwrap_or((text, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
         match name {
@@ -46,6 +49,7 @@ pub(super) fn next_event(stream: &mut impl BufRead) -> io::Result<Option<Event>>
             // Ignore comments and other fields.
             _ => continue,
         }
+
         begun = true;
     }
 }
@@ -58,6 +62,7 @@ mod tests {
     fn events_are_parsed_in_order_and_a_truncated_one_is_dropped() {
         let text = "retry: 1000\nid: AQ\nevent: position\ndata: {}\n\n: hello\n\nid:AR\r\ndata:a\r\ndata: b\r\n\r\nid: \nevent: gap\n\nid: AS\nda";
         let mut stream = text.as_bytes();
+
         let event = |id: Option<&str>, kind: &str, data: &str| {
             Some(Event { id: id.map(str::to_owned), kind: kind.to_owned(), data: data.to_owned() })
         };

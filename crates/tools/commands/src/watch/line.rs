@@ -23,6 +23,7 @@ pub(super) fn columns(event: &Event) -> Option<String> {
         shown.node.as_deref().map_or("-".into(), printable),
         shown.reason.as_deref().map_or("".into(), printable),
     );
+
     Some(line.trim_end().to_owned())
 }
 

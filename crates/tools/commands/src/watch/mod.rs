@@ -76,6 +76,7 @@ impl<'a> Watch<'a> {
                 failed = 0;
                 reached = true;
             }
+
             let url = &self.nodes[place].1.url;
             match over {
                 StreamEnd::Refused(failure) => return Err(failure),
@@ -93,14 +94,18 @@ impl<'a> Watch<'a> {
                 }
                 StreamEnd::Unreachable(why) => output::print_stderr(format_args!("{url}: {why}")),
             }
+
             failed += 1;
             place = (place + 1) % self.nodes.len();
+
             if failed < self.nodes.len() {
                 continue;
             }
+
             if !reached {
                 return Err(Failure::new("no node could be reached; check that --url is a node's HTTP address"));
             }
+
             let rounds = u32::try_from(failed / self.nodes.len() - 1).unwrap_or(u32::MAX);
             back_off(retry_delay(rounds));
         }
@@ -113,15 +118,18 @@ impl<'a> Watch<'a> {
         if let Some(authorization) = target.authorization() {
             request = request.header("Authorization", authorization);
         }
+
         let mut response = match request.call() {
             Ok(response) => response,
             Err(error) => return Ok(StreamEnd::Unreachable(web_client::describe_error(&error, Port::Data))),
         };
+
         let status = response.status().as_u16();
         if status != 200 {
             let body = response.body_mut().with_config().limit(ERROR_BODY_BYTES_MAX).read_to_vec().unwrap_or_default();
             return Ok(classify_error(status, &body));
         }
+
         let mut stream = BufReader::new(response.body_mut().as_reader());
         loop {
             let event = match next_event(&mut stream) {
@@ -132,10 +140,12 @@ impl<'a> Watch<'a> {
                 }
                 Err(error) => return Ok(StreamEnd::Interrupted(format!("the stream was interrupted: {error}"))),
             };
+
             *received = true;
             if let Some(id) = &event.id {
                 self.from = Some(id.clone()).filter(|id| !id.is_empty());
             }
+
             match event.kind.as_str() {
                 "gap" => return Ok(StreamEnd::Gap("the events have expired".to_owned())),
                 "end" => {
@@ -152,6 +162,7 @@ impl<'a> Watch<'a> {
         if self.arguments.json {
             return sink(line::json_line(event));
         }
+
         match event.kind.as_str() {
             "stalled" => {
                 output::print_stderr("the stream is stalled: the node cannot confirm that it has sent all events")
@@ -159,6 +170,7 @@ impl<'a> Watch<'a> {
             "alert_raised" | "alert_cleared" => return line::alert_columns(event).map_or(Ok(()), sink),
             _ => return line::columns(event).map_or(Ok(()), sink),
         }
+
         Ok(())
     }
 
@@ -233,8 +245,10 @@ mod tests {
                 stream.write_all(answer.as_bytes()).unwrap();
                 asked
             };
+
             answers.into_iter().map(answer).collect()
         });
+
         (url, serving)
     }
 
@@ -268,15 +282,18 @@ mod tests {
             "id: T0\nevent: position\ndata: {{}}\n\n{}id: T1\nevent: end\ndata: {{}}\n\n",
             event("T1", "a")
         ));
+
         let second = stream(&format!("{}event: client_connected\ndata: cut o", event("T2", "b")));
         let third = stream(&format!("{}id: \nevent: gap\ndata: {{}}\n\n", event("T3", "c")));
         let (one, at_one) = node(vec![first, third, stream(&event("T9", "d"))]);
         let (two, at_two) = node(vec![second, problem(403, "not_authorized")]);
         let (lines, failure) = watch(&["--prefix", "x/y", "--url", &one, "--url", &two]);
+
         let shown = |id: &str| format!("1970-01-01T00:00:00.000Z  {id:<24}  online   n1");
         let gap = "-- gap: the events have expired; query the current status again --".to_owned();
         assert_eq!(lines, [shown("a"), shown("b"), shown("c"), gap, shown("d")]);
         assert_eq!(failure.messages(), ["403: because"]);
+
         let asked = |from: &str| format!("GET /presence/events?prefix=x%2Fy{from} HTTP/1.1");
         assert_eq!(at_one.join().unwrap(), [asked(""), asked("&from=T2"), asked("")]);
         assert_eq!(at_two.join().unwrap(), [asked("&from=T1"), asked("&from=T9")]);
@@ -291,6 +308,7 @@ mod tests {
         assert_eq!(lines.len(), 2);
         assert!(lines[0].contains(r#""event":"gap""#) && lines[1].contains(r#""id":"T1""#), "{lines:?}");
         assert_eq!(failure.messages(), ["401: because"]);
+
         let asked = asked.join().unwrap();
         assert!(asked[1].contains("client_id=a%20b&from=T0") && asked[2].contains("client_id=a%20b HTTP"), "{asked:?}");
     }

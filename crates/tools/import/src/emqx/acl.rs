@@ -27,6 +27,7 @@ pub(super) fn translate(
         }
         report.differs(&file.whole(), "the file contains no rule, so --no-match allow permits every topic");
     }
+
     for (at, term) in rules {
         let malformed = || format!("{at}: expected {{allow | deny, Who, Action, Topics}} or {{allow | deny, all}}");
         let Term::Tuple(items) = &term else { return Err(malformed()) };
@@ -35,11 +36,13 @@ pub(super) fn translate(
             [permission, who, action, topics] => (permission, who, action, topics),
             _ => return Err(malformed()),
         };
+
         let effect = match permission.atom() {
             Some("allow") => Effect::Allow,
             Some("deny") => Effect::Deny,
             _ => return Err(malformed()),
         };
+
         has_catch_all |= [who, action, topics] == [&all; 3];
         let policies = Rule { at: at.clone(), effect, report }.convert(who, action, topics);
         if effect == Effect::Allow && !users.is_empty() {
@@ -48,8 +51,10 @@ pub(super) fn translate(
                 report_missing_user(name, &at, report);
             }
         }
+
         policies.into_iter().for_each(|one| list.push(one));
     }
+
     if allow_unmatched {
         list.push(policy(Effect::Allow, PUB_SUB, None, &[]));
         report.differs(&file.whole(), format!("--no-match allow {NO_DOLLAR_TOPICS}"));
@@ -58,10 +63,12 @@ pub(super) fn translate(
             "requests that match no rule are denied; if authorization.no_match is allow, pass --no-match allow";
         report.differs(&file.whole(), reason);
     }
+
     let reason = "rules in EMQX's built-in database and other authorization sources are not imported; add their deny \
                   rules to this file";
     report.differs(&file.whole(), reason);
     report.differs(&file.whole(), "$queue/FILTER is not a shared subscription; clients must use $share/queue/FILTER");
+
     let reason = "a client cannot connect without credentials, or with a will on a topic that it may not publish to";
     report.differs(&file.whole(), reason);
     Ok(())
@@ -80,17 +87,21 @@ impl Rule<'_> {
         let Some(base) = base.or_else(|| self.unsupported("action", "publishing and subscribing", widest)) else {
             return Vec::new();
         };
+
         let clients = with_clients(&base, who).filter(|all| all.iter().all(|policy| policy.validate().is_ok()));
         let clients = clients.or_else(|| self.unsupported("client condition", "all clients", vec![base.clone()]));
         let Some(clients) = clients else { return Vec::new() };
+
         let resources: Option<Vec<String>> = match topics {
             Term::List(topics) => Some(topics.iter().filter_map(|topic| self.topic(topic)).collect()),
             _ if topics.atom() == Some("all") => None,
             topic => Some(self.topic(topic).into_iter().collect()),
         };
+
         if resources.is_none() && self.effect == Effect::Allow {
             self.report.differs(&self.at, format!("the rule {NO_DOLLAR_TOPICS}"));
         }
+
         let Some(resources) = resources else { return clients };
         if self.effect == Effect::Deny
             && base.actions.contains(&Action::Sub)
@@ -100,6 +111,7 @@ impl Rule<'_> {
                           auth.filter_at_delivery = true";
             self.report.differs(&self.at, reason);
         }
+
         let per_resource = |client: &Policy| {
             resources.iter().map(|one| Policy { resources: vec![one.clone()], ..client.clone() }).collect::<Vec<_>>()
         };
@@ -135,13 +147,16 @@ impl Rule<'_> {
                 self.report.skipped(&self.at, format!("{cause}; remove eq to allow the topics that it covers"));
                 return None;
             }
+
             // Denying `#` would reject every subscription. The rule hid no message: other filters reach the same ones.
             if filter.starts_with(['+', '#']) {
                 self.report.skipped(&self.at, format!("{cause}; a client that may read all its topics can use it"));
                 return None;
             }
+
             self.report.differs(&self.at, format!("{cause}, so all topics that it covers are denied"));
         }
+
         resource(filter, self.effect, &[], &self.at, self.report)
     }
 }
@@ -152,14 +167,17 @@ fn with_action(mut policy: Policy, action: &Term) -> Option<Policy> {
         Some((name, Term::List(options))) => (name, options.as_slice()),
         _ => (action.atom()?, &[][..]),
     };
+
     policy.actions = match name {
         "publish" => vec![Action::Pub],
         "subscribe" => vec![Action::Sub],
         "all" | "pubsub" => PUB_SUB.to_vec(),
         _ => return None,
     };
+
     let level = |term: &Term| term.atom()?.parse().ok().filter(|level: &u8| *level <= 2);
     let mut qos = Vec::new();
+
     // Of repeated `retain` options, EMQX uses the first.
     let mut retain = None;
     for option in options {
@@ -180,6 +198,7 @@ fn with_action(mut policy: Policy, action: &Term) -> Option<Policy> {
             _ => return None,
         }
     }
+
     Some(if qos.is_empty() { policy } else { Policy { qos, ..policy } })
 }
 
@@ -188,10 +207,12 @@ fn with_clients(base: &Policy, who: &Term) -> Option<Vec<Policy>> {
     if who.atom() == Some("all") {
         return Some(vec![base.clone()]);
     }
+
     let with_address = |address: &Term| match address {
         Term::Text(address) if base.ip.is_none() => Some(Policy { ip: Some(address.clone()), ..base.clone() }),
         _ => None,
     };
+
     let policies: Vec<Policy> = match who.tagged()? {
         ("user" | "username", name) if base.username.is_none() => {
             name_patterns(name)?.into_iter().map(|name| Policy { username: Some(name), ..base.clone() }).collect()
@@ -208,6 +229,7 @@ fn with_clients(base: &Policy, who: &Term) -> Option<Vec<Policy>> {
         })?,
         _ => return None,
     };
+
     (policies.len() <= ALTERNATIVES_MAX).then_some(policies)
 }
 

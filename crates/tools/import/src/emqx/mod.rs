@@ -46,13 +46,16 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
     if let Some(path) = input.rules {
         rules::translate(&TextFile::read(files, path)?, &mut plan)?;
     }
+
     let mut superusers = Vec::new();
     if let Some(path) = input.users {
         (plan.users, superusers) = users::read(&TextFile::read(files, path)?, input, &mut plan.report)?;
     }
+
     let acl = input.acl.map(|path| TextFile::read(files, path)).transpose()?;
     let mut list = PolicyList::default();
     list.push(policy(Effect::Allow, &[Action::Connect], None, &[]));
+
     if let Some(file) = &acl {
         list.deny_point_to_point(&file.whole(), &mut plan.report);
         if input.users.is_none() {
@@ -60,6 +63,7 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
             plan.report.differs(&file.whole(), reason);
         }
     }
+
     for user in plan.users.iter().filter(|user| superusers.binary_search(&user.name).is_ok()) {
         if acl.is_none() {
             plan.report.skipped(&user.at, "is_superuser is imported only together with --acl");
@@ -70,10 +74,12 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
             plan.report.skipped(&user.at, "is_superuser: a policy cannot match a name with `*` or `${` literally");
         }
     }
+
     if let Some(file) = acl {
         let imported: BTreeSet<&str> = plan.users.iter().map(|user| user.name.as_str()).collect();
         acl::translate(&file, input.allow_unmatched, &imported, &mut list, &mut plan.report)?;
         plan.policies = Some(list.finish(POLICY_PREFIX, file.whole(), &mut plan.report)?);
     }
+
     Ok(plan)
 }

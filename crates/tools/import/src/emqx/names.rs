@@ -56,6 +56,7 @@ impl Parser<'_> {
             if is_ascii && self.eat("?") {
                 tails.push(String::new());
             }
+
             if let [tail] = tails.as_slice() {
                 heads.iter_mut().for_each(|head| head.push_str(tail));
             } else if heads.len() * tails.len() <= PATTERNS_MAX {
@@ -64,6 +65,7 @@ impl Parser<'_> {
                 return None;
             }
         }
+
         Some(heads)
     }
 
@@ -80,6 +82,7 @@ impl Parser<'_> {
             plain if plain.is_alphanumeric() || "^$-_/:@ ,=".contains(plain) => plain,
             _ => return None,
         };
+
         Some(vec![character.to_string()])
     }
 
@@ -94,6 +97,7 @@ impl Parser<'_> {
             }
             members.extend((first..=last).map(String::from));
         }
+
         Some(members)
     }
 }

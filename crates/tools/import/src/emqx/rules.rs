@@ -24,9 +24,11 @@ pub(super) fn translate(file: &TextFile, plan: &mut Plan) -> Result<(), String> 
         rule if rule["sql"].is_string() => std::slice::from_ref(rule),
         _ => return Err(format!("{whole}: {EXPECTED}")),
     };
+
     if document["meta"]["hasnext"] == true {
         plan.report.skipped(&whole, "EMQX has more pages of rules; request them with ?limit=1000");
     }
+
     for rule in rules {
         let id = rule["id"].to_string();
         let line = file.text.lines().position(|line| line.contains("\"id\"") && line.contains(&id));
@@ -35,6 +37,7 @@ pub(super) fn translate(file: &TextFile, plan: &mut Plan) -> Result<(), String> 
             plan.report.skipped(&at, format!("rule {id}: {reason}"));
         }
     }
+
     Ok(())
 }
 
@@ -45,6 +48,7 @@ fn translate_rule(rule: &Value, at: &Location, plan: &mut Plan) -> Result<(), St
     if plan.resources.iter().any(|resource| resource.name == name) {
         return Err(format!("an earlier rule has the name {name}; change the id"));
     }
+
     let statement = Statement::parse(sql, Options { dialect: Some(Dialect::Emqx), ..Options::default() })
         .map_err(|error| format!("its statement cannot be used: {error}"))?;
     let mut sinks = Vec::new();
@@ -59,12 +63,15 @@ fn translate_rule(rule: &Value, at: &Location, plan: &mut Plan) -> Result<(), St
             Err(reason) => plan.report.skipped(at, format!("rule {id:?}, action {number}: {reason}")),
         }
     }
+
     if sinks.is_empty() {
         return Err("it has no republish action that can be imported".to_owned());
     }
+
     for warning in statement.warnings() {
         plan.report.differs(at, format!("rule {id:?}: {}", warning.message));
     }
+
     let remark: String = rule["description"].as_str().unwrap_or_default().chars().take(REMARK_CHARS_MAX).collect();
     let enabled = rule["enable"].as_bool().unwrap_or(true);
     let body = json!({"sql": sql, "dialect": "emqx", "sinks": sinks, "enabled": enabled, "remark": remark});
@@ -77,9 +84,11 @@ fn sink_of(action: &Value) -> Result<Value, String> {
         let kind = action.as_str().or(action["function"].as_str()).or(action["name"].as_str()).unwrap_or_default();
         return Err(format!("{kind:?} is not a republish action of EMQX 5; create its sink yourself"));
     }
+
     let args = &action["args"];
     let topic = template(args["topic"].as_str().ok_or("it has no topic")?)?;
     let mut sink = json!({"type": "republish", "topic": topic, "keep_properties": false});
+
     // Each defaults to the output with its name.
     for (from, to) in
         [("qos", "qos"), ("retain", "retain"), ("payload", "value"), ("user_properties", "user_properties_from")]
@@ -87,12 +96,15 @@ fn sink_of(action: &Value) -> Result<Value, String> {
         let given = args.get(from).cloned().unwrap_or_else(|| format!("${{{from}}}").into());
         set(&mut sink, to, &given)?;
     }
+
     if args["user_properties"] == "${pub_props.'User-Property'}" {
         sink["user_properties_from"] = "${user_properties}".into();
     }
+
     for (from, to) in PROPERTIES {
         set(&mut sink, to, &args["mqtt_properties"][from])?;
     }
+
     let direct = &args["direct_dispatch"];
     if direct.as_bool() == Some(true) || direct.as_str() == Some("true") {
         sink["skip_rules"] = true.into();
@@ -100,6 +112,7 @@ fn sink_of(action: &Value) -> Result<Value, String> {
     } else if direct.as_str().is_some_and(|text| text.contains("${")) {
         return Err("direct_dispatch must be true or false".to_owned());
     }
+
     Ok(sink)
 }
 
@@ -119,6 +132,7 @@ fn template(mut text: &str) -> Result<String, String> {
     while let Some((before, rest)) = text.split_once("${") {
         let (name, after) = rest.split_once('}').ok_or("a ${ is not closed")?;
         translated.extend([before, "${payload"]);
+
         for key in name.split('.').filter(|key| !key.is_empty()).map(|key| key.trim_matches(['\'', '"'])) {
             if !key.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-')) {
                 return Err(format!("the variable {name:?} cannot be translated; select it under an alias"));
@@ -126,9 +140,11 @@ fn template(mut text: &str) -> Result<String, String> {
             let quote = if key.starts_with(char::is_alphabetic) && !key.contains('-') { "" } else { "`" };
             translated.extend([".", quote, key, quote]);
         }
+
         translated.push('}');
         text = after;
     }
+
     Ok(translated + text)
 }
 
@@ -151,6 +167,7 @@ mod tests {
         let rules = json!({"data": [{"id": "r:1", "sql": "SELECT * FROM \"t\"", "actions": actions}]});
         let plan = import(&format!("\u{FEFF}{rules:#}").replace('\n', "\r\n")).unwrap();
         let sink = &plan.resources[0].body;
+
         let rule = &plan.resources[1].body;
         assert_eq!(sink["topic"], "a/${payload.clientid}/${payload.payload.`x-y`}");
         assert_eq!(json!([sink["qos"], sink["value"], sink["skip_rules"]]), json!([1, "${payload}", true]));

@@ -37,6 +37,7 @@ pub(super) fn parse(file: &TextFile) -> Result<Vec<(Location, Term)>, String> {
         if parser.rest.is_empty() {
             return Ok(terms);
         }
+
         let at = file.at(parser.line);
         match parser.term(0).and_then(|term| parser.eat(".").then_some(term).ok_or("expected a period after the rule"))
         {
@@ -106,6 +107,7 @@ impl<'a> Parser<'a> {
             }
             items.push(self.term(depth + 1)?);
         }
+
         Ok(items)
     }
 

@@ -20,6 +20,7 @@ fn import_users(text: &str, position: Option<SaltPosition>) -> Result<Plan, Stri
         known_login: Some(("a", "secret")),
         allow_unmatched: false,
     };
+
     plan(&MemoryFiles(&[("users", text), ("acl", "{deny, all}.")]), &input)
 }
 
@@ -30,6 +31,7 @@ fn the_default_rules_keep_ordinary_subscriptions_working() {
          {allow, {ipaddr, \"127.0.0.1\"}, all, [\"$SYS/#\", \"#\"]}.\n\
          {deny, all, subscribe, [\"$SYS/#\", {eq, \"#\"}]}.\n{allow, all}.\n",
     );
+
     let plan = plan.unwrap();
     #[rustfmt::skip]
     assert_decisions(&plan, &[
@@ -46,6 +48,7 @@ fn conditions_and_placeholders_are_translated_in_order() {
          {allow, {'or', [{user, \"a\"}, {ipaddrs, [\"192.168.0.0/16\"]}]}, publish,\r\n [\"u/${username}/#\"]}.\r\n\
          {allow, all, {publish, [{qos, [0]}]}, [\"q0\"]}. {allow, all, {all, [{qos, 1}, {retain, false}, {retain, true}]}, [\"q1\"]}.",
     );
+
     #[rustfmt::skip]
     assert_decisions(&plan.unwrap(), &[
         ("a", Pub, "u/a/1", true), ("a@x1", Pub, "u/a/1", false), ("b", Pub, "u/b/1", false), ("a", Sub, "u/a/1", false),
@@ -60,6 +63,7 @@ fn an_inexpressible_allow_is_skipped_and_an_inexpressible_deny_is_widened() {
          {allow, {user, \"x*\"}, all, [\"#\"]}.\n{allow, {zone, \"z\"}}.\n{allow, all, all, [{eq, \"e/#\"}]}.\n\
          {allow, all, all, []}.\n{allow, all, publish, [\"a\", \"b/#\", \"c/#\", \"d\"]}.",
     );
+
     #[rustfmt::skip]
     assert_decisions(&plan.unwrap(), &[
         ("7", Pub, "a", false), ("7", Pub, "b/10.0.0.1", false), ("7", Pub, "c/7", false), ("7", Pub, "d", true),
@@ -90,6 +94,7 @@ fn csv_and_json_give_the_same_users_and_superusers() {
          {{\"user_id\":7,\"password_hash\":\"{HASH}\",\"salt\":\"abc\",\"is_superuser\":true}},\n\
          {{\"user_id\":\"b\",\"password_hash\":\"x\"}}]"
     );
+
     for text in [csv, json] {
         let plan = import_users(&text, Some(SaltPosition::Suffix)).unwrap();
         assert_eq!(names(&plan), ["a", "7"]);

@@ -32,6 +32,7 @@ pub(super) fn read(
             file.whole()
         ));
     }
+
     let algorithm = input.algorithm.unwrap_or(Algorithm::Bcrypt);
     match input.known_login {
         Some(login) => check_login(&records, algorithm, login).map_err(|why| format!("{}: {why}", file.whole()))?,
@@ -40,6 +41,7 @@ pub(super) fn read(
         }
         None => {}
     }
+
     let mut candidates = Vec::new();
     let mut superusers = Vec::new();
     let mut ordinary = Vec::new();
@@ -50,6 +52,7 @@ pub(super) fn read(
             Err(why) => report.skipped(&record.at, why),
         }
     }
+
     // A name that is listed twice is a superuser only if both records agree.
     ordinary.sort_unstable();
     superusers.retain(|name| ordinary.binary_search(name).is_err());
@@ -81,6 +84,7 @@ fn credential(record: &Record, algorithm: Algorithm) -> Result<Credential, Strin
         Algorithm::Salted(digest, position) => ForeignHash::salted_digest(digest, position, salt.as_bytes(), hash),
         Algorithm::Pbkdf2 { digest, iterations } => ForeignHash::pbkdf2(digest, iterations, salt.as_bytes(), hash),
     };
+
     parsed.map(Credential::Hash).map_err(|error| error.to_string())
 }
 
@@ -92,9 +96,11 @@ fn check_login(records: &[Record], algorithm: Algorithm, (name, password): (&str
         Ok(Credential::Clear(stored)) => stored == password,
         Err(_) => false,
     };
+
     if verifies(algorithm) {
         return Ok(());
     }
+
     let fits = |digest: &str, position: &str| {
         digest
             .parse()
@@ -102,6 +108,7 @@ fn check_login(records: &[Record], algorithm: Algorithm, (name, password): (&str
             .zip(position.parse().ok())
             .is_some_and(|(one, other)| verifies(Algorithm::Salted(one, other)))
     };
+
     let advice = ["md5", "sha", "sha256", "sha512"].into_iter().find_map(|digest| {
         let position = ["disable", "prefix", "suffix"].into_iter().find(|position| fits(digest, position))?;
         Some(format!("it matches with --algorithm {digest} --salt-position {position}"))
@@ -121,10 +128,12 @@ fn read_csv(file: &TextFile, report: &mut Report) -> Result<Vec<Record>, String>
     let [password, hash, salt, superuser] =
         ["password", "passwordhash", "salt", "issuperuser"].map(|key| column(&table, &[key]));
     let name = column(&table, NAME_COLUMNS).filter(|_| password.or(hash).is_some()).ok_or_else(no_header)?;
+
     // In a table of an external database, a column `password` next to a salt holds the hash.
     let (password, hash) = if hash.is_none() && salt.is_some() { (None, password) } else { (password, hash) };
     table.exact_column = password;
     report_unused_columns(&table, &[Some(name), password, hash, salt, superuser], file, report);
+
     let record = |(at, cells): (Location, Vec<String>)| {
         let cell = |column: Option<usize>| column.map(|index| cells[index].clone()).unwrap_or_default();
         let is_superuser = is_true(&cell(superuser));
@@ -137,6 +146,7 @@ fn read_csv(file: &TextFile, report: &mut Report) -> Result<Vec<Record>, String>
             is_superuser,
         }
     };
+
     Ok(rows(&table, file, report)?.into_iter().map(record).collect())
 }
 
@@ -148,6 +158,7 @@ fn read_json(file: &TextFile) -> Result<Vec<Record>, String> {
     loop {
         let start = rest.trim_start_matches(|c: char| c.is_ascii_whitespace() || matches!(c, '[' | ',' | ']'));
         line += rest[..rest.len() - start.len()].matches('\n').count();
+
         let mut values = serde_json::Deserializer::from_str(start).into_iter::<Value>();
         let at = file.at(line);
         let object = match values.next() {
@@ -161,6 +172,7 @@ fn read_json(file: &TextFile) -> Result<Vec<Record>, String> {
                 return Err(format!("{}: invalid JSON", file.at(line + error.line().saturating_sub(1))));
             }
         };
+
         let field = |name: &str| match &object[name] {
             Value::String(text) => text.clone(),
             Value::Null => String::new(),
@@ -168,6 +180,7 @@ fn read_json(file: &TextFile) -> Result<Vec<Record>, String> {
         };
         let [name, password, hash, salt] = ["user_id", "password", "password_hash", "salt"].map(field);
         records.push(Record { at, name, password, hash, salt, is_superuser: is_true(&field("is_superuser")) });
+
         let (parsed, behind) = start.split_at(values.byte_offset());
         line += parsed.matches('\n').count();
         rest = behind;

@@ -92,6 +92,7 @@ fn parse(file: &TextFile) -> Result<Acl<'_>, String> {
             _ => return Err(malformed("a line of an ACL file must start with user, topic or pattern")),
         }
     }
+
     Ok(acl)
 }
 
@@ -99,6 +100,7 @@ fn parse_entry(text: &str) -> Result<(Access, &str), &'static str> {
     if text.split(' ').next().is_some_and(|word| word.contains('\t')) {
         return Err("Mosquitto does not end the access type at a tab; replace the tab with a space");
     }
+
     let (access, filter) = match first_word(text) {
         (filter, "") if !filter.contains(char::is_whitespace) => (Access::ReadWrite, filter),
         ("deny", filter) => (Access::Deny, filter),
@@ -107,6 +109,7 @@ fn parse_entry(text: &str) -> Result<(Access, &str), &'static str> {
         ("write", filter) => (Access::Write, filter),
         _ => return Err("the access type must be read, write, readwrite or deny"),
     };
+
     is_valid_filter(filter).then_some((access, filter)).ok_or("the topic is missing or is not a valid filter")
 }
 
@@ -123,9 +126,11 @@ pub(super) fn translate(
             file.whole()
         ));
     }
+
     report_missing_users(&acl, plan);
     report_dollar_topics(&acl, &mut plan.report);
     list.deny_point_to_point(&file.whole(), &mut plan.report);
+
     if anonymous {
         convert(&acl.anonymous, Some(ANONYMOUS), &[], &mut plan.report).into_iter().for_each(|one| list.push(one));
     } else {
@@ -134,6 +139,7 @@ pub(super) fn translate(
             plan.report.skipped(&entry.at, reason);
         }
     }
+
     let has_passwords = !plan.users.is_empty();
     let mut widened = Vec::new();
     for (name, (at, entries)) in &acl.users {
@@ -154,9 +160,11 @@ pub(super) fn translate(
             plan.report.differs(at, format!("{cause}, so only its deny lines apply, to all names like {pattern}"));
         }
     }
+
     widened.into_iter().for_each(|one| list.push(one));
     push_patterns(&acl.patterns, anonymous, list, &mut plan.report);
     report_wide_subscriptions(&acl, file, plan);
+
     let reason = "a client that may not publish to its will's topic cannot connect; Mosquitto only drops the will";
     plan.report.differs(&file.whole(), reason);
     Ok(())
@@ -166,11 +174,13 @@ fn push_patterns(patterns: &[Entry<'_>], anonymous: bool, list: &mut PolicyList,
     if patterns.is_empty() {
         return;
     }
+
     // Mosquitto applies no pattern to a client with a wildcard in its user name or client id.
     for wildcard in ["*+*", "*#*"] {
         list.push(policy(Effect::Deny, PUB_SUB, Some(wildcard), &[]));
         list.push(Policy { client_id: Some(wildcard.to_owned()), ..policy(Effect::Deny, PUB_SUB, None, &[]) });
     }
+
     for entry in patterns.iter().filter(|entry| entry.access != Access::Deny) {
         if entry.filter.contains("%u") || entry.filter.contains("%c") {
             let reason = "as in Mosquitto 2.1, the line grants nothing if the value of %u or %c contains a slash; \
@@ -178,26 +188,32 @@ fn push_patterns(patterns: &[Entry<'_>], anonymous: bool, list: &mut PolicyList,
             report.differs(&entry.at, reason);
         }
     }
+
     for entry in
         patterns.iter().filter(|entry| anonymous && entry.access == Access::Deny && entry.filter.contains("%u"))
     {
         report.differs(&entry.at, "the line also applies to anonymous clients, with an empty %u");
     }
+
     let policies = convert(patterns, None, PATTERN_VARIABLES, report);
     let kind = |policy: &Policy| {
         let has = |variable: &str| policy.resources.iter().any(|resource| resource.contains(variable));
         (policy.effect == Effect::Allow, has("${Username}"), has("${ClientId}"))
     };
+
     // Similar policies stay adjacent, so that the list merges them.
     for group in policies.chunk_by(|one, other| kind(one) == kind(other)) {
         let (allows, has_username, has_client_id) = kind(&group[0]);
         let mut push_group = |change: fn(Policy) -> Policy| group.iter().for_each(|one| list.push(change(one.clone())));
+
         if allows && has_username {
             push_group(|one| Policy { effect: Effect::Deny, username: Some(WITH_SLASH.to_owned()), ..one });
         }
+
         if allows && has_client_id {
             push_group(|one| Policy { effect: Effect::Deny, client_id: Some(WITH_SLASH.to_owned()), ..one });
         }
+
         push_group(std::convert::identity);
         if allows && anonymous && !has_username {
             push_group(|one| Policy { username: Some(ANONYMOUS.to_owned()), ..one });
@@ -211,6 +227,7 @@ pub(super) fn allow_all(clients: &[Option<&str>], at: &Location, list: &mut Poli
     for username in clients {
         list.push(policy(Effect::Allow, PUB_SUB, *username, &["#", "$*"]));
     }
+
     let reason = "$events/# is denied, because it carries the events of all clients; a policy that allows it must come \
                   before the imported ones";
     report.differs(at, reason);
@@ -239,8 +256,10 @@ fn report_dollar_topics(acl: &Acl<'_>, report: &mut Report) {
 /// Returns one policy per entry, in evaluation order.
 fn convert(entries: &[Entry<'_>], username: Option<&str>, variables: Variables, report: &mut Report) -> Vec<Policy> {
     let mut sorted: Vec<&Entry<'_>> = entries.iter().collect();
+
     // Lines with placeholders come last, because each is preceded by a deny policy for values with a slash.
     sorted.sort_by_key(|entry| (entry.rank(), entry.filter.contains("%c"), entry.filter.contains("%u"), entry.access));
+
     let convert_entry = |entry: &Entry<'_>| {
         let (effect, actions) = match entry.access {
             Access::Deny => (Effect::Deny, PUB_SUB),
@@ -248,13 +267,16 @@ fn convert(entries: &[Entry<'_>], username: Option<&str>, variables: Variables, 
             Access::Read => (Effect::Allow, &[Action::Sub][..]),
             Access::Write => (Effect::Allow, &[Action::Pub][..]),
         };
+
         if entry.access == Access::Write && entry.filter.starts_with("$SYS/") {
             report.skipped(&entry.at, "only the broker publishes under $SYS/");
             return None;
         }
+
         let resource = resource(entry.filter, effect, variables, &entry.at, report)?;
         Some(policy(effect, actions, username, &[&resource]))
     };
+
     sorted.into_iter().filter_map(convert_entry).collect()
 }
 
@@ -265,15 +287,18 @@ fn report_wide_subscriptions(acl: &Acl<'_>, file: &TextFile, plan: &mut Plan) {
         let entries = || own.iter().chain(&acl.patterns).filter(|entry| entry.access != Access::Write);
         entries().any(|entry| entry.access == Access::Deny) || !entries().any(|entry| entry.filter == "#")
     };
+
     let names: Vec<&str> = match plan.users.as_slice() {
         [] => acl.users.keys().copied().filter(is_restricted).collect(),
         users => users.iter().map(|user| user.name.as_str()).filter(is_restricted).collect(),
     };
+
     let users = match (names.len(), names.len().saturating_sub(NAMES_LISTED_MAX)) {
         (0, _) => "clients that may read only some topics".to_owned(),
         (_, 0) => names.join(", "),
         (_, more) => format!("{} and {more} more", names[..NAMES_LISTED_MAX].join(", ")),
     };
+
     let reason = format!(
         "a subscription that is wider than the user's permission is rejected unless auth.filter_at_delivery = true, \
          and a shared one always is; this affects {users}"

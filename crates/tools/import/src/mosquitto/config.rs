@@ -96,6 +96,7 @@ impl MosquittoConfig {
         if file.text.trim().is_empty() {
             return Err(format!("{} is empty, so every topic would be allowed; check the file", file.whole()));
         }
+
         let mut settings = Vec::new();
         for setting in parse(&file, &directory)? {
             if setting.key == "include_dir" {
@@ -104,6 +105,7 @@ impl MosquittoConfig {
                 settings.push(setting);
             }
         }
+
         Ok(MosquittoConfig::group(file.whole(), settings, report))
     }
 
@@ -112,6 +114,7 @@ impl MosquittoConfig {
         let mut broker = Section::default();
         let mut default_listener = Section::default();
         let mut listeners = Vec::<Block>::new();
+
         let mut bridges = Vec::<Block>::new();
         for setting in settings {
             let key = setting.key.as_str();
@@ -132,6 +135,7 @@ impl MosquittoConfig {
                 report.skipped(&setting.at, format!("{key}: {}", unsupported(key)));
             }
         }
+
         let address = default_listener.get("port").or(default_listener.get("bind_address")).map(|one| one.at.clone());
         let is_local_only = address.is_none() && listeners.is_empty();
         if address.is_some() || is_local_only {
@@ -143,6 +147,7 @@ impl MosquittoConfig {
                 report.skipped(&setting.at, format!("{} belongs to no listener", setting.key));
             }
         }
+
         MosquittoConfig { at, broker, listeners, is_local_only, bridges }
     }
 }
@@ -155,13 +160,16 @@ fn include(files: &dyn Files, include_dir: &Setting) -> Result<Vec<Setting>, Str
     let mut paths =
         files.list(&directory).map_err(|why| format!("{at}: cannot read {}: {why}", directory.display()))?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "conf"));
+
     paths.sort_by_cached_key(|path| {
         path.to_string_lossy().bytes().map(|byte| (byte.to_ascii_uppercase(), byte)).collect::<Vec<_>>()
     });
+
     let mut settings = Vec::new();
     for path in paths {
         settings.extend(parse(&TextFile::read(files, &path)?, &include_dir.directory)?);
     }
+
     Ok(settings)
 }
 
@@ -171,6 +179,7 @@ fn parse(file: &TextFile, directory: &Path) -> Result<Vec<Setting>, String> {
         if value.is_empty() || !key.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-')) {
             return Err(format!("{at}: expected an option, a space and a value{}", lookalike_hint(line)));
         }
+
         if BOOLEAN_KEYS.contains(&key) {
             value = match first_word(value).0 {
                 "true" | "1" => "true",
@@ -178,8 +187,10 @@ fn parse(file: &TextFile, directory: &Path) -> Result<Vec<Setting>, String> {
                 _ => return Err(format!("{at}: {key} must be true or false, without quotes")),
             };
         }
+
         Ok(Setting { at, key: key.to_owned(), value: value.to_owned(), directory: directory.to_owned() })
     };
+
     file.statements().map(parse_line).collect()
 }
 

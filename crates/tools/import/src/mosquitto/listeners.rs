@@ -29,6 +29,7 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
     let mut imported = Vec::<&Block>::new();
     let mut tls = None;
     let mut proxied = Vec::new();
+
     // Of two listeners that conflict, the one that devices can reach is kept.
     let mut by_priority: Vec<&Block> = config.listeners.iter().collect();
     by_priority.sort_by_key(|listener| check(listener).is_ok_and(|address| address.ip().is_loopback()));
@@ -41,6 +42,7 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
             (true, false) => "ws",
             (true, true) => "wss",
         };
+
         let checked = check(listener).and_then(|address| {
             let access = [SECURITY_KEYS, IDENTITY_KEYS].concat();
             if addresses.contains_key(transport) {
@@ -54,18 +56,22 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
                 Ok(address)
             }
         });
+
         match checked {
             Ok(address) => {
                 addresses.insert(transport, address);
                 imported.push(listener);
+
                 if let Some(setting) = settings.get("enable_proxy_protocol") {
                     proxied.push(transport);
                     report.differs(&setting.at, "only listeners.trusted_proxies may connect; add your proxies to it");
                 }
+
                 tls = tls.or(has_tls.then_some(settings));
                 if let Some(reason) = lost_ipv6(config, listener, transport, address) {
                     report.differs(&listener.at, reason);
                 }
+
                 if transport.starts_with("ws") {
                     report.differs(&listener.at, "WebSocket clients must use the path /mqtt");
                 }
@@ -73,6 +79,7 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
             Err(why) => report.skipped(&listener.at, format!("the listener is not imported: {why}")),
         }
     }
+
     let first = imported.first().copied().or(config.listeners.first());
     let own = first.iter().flat_map(|listener| &listener.settings.0);
     let security = Section(config.broker.0.iter().chain(own).cloned().collect());
@@ -80,6 +87,7 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
         Some(value) => value == "true" && !security.is_true("use_identity_as_username"),
         None => config.is_local_only && security.get("password_file").is_none(),
     };
+
     Listeners { addresses, imported, proxied, tls, security, anonymous }
 }
 
@@ -94,6 +102,7 @@ fn lost_ipv6(config: &MosquittoConfig, listener: &Block, transport: &str, addres
         _ if host == "localhost" || config.is_local_only => "clients must connect to 127.0.0.1, not ::1".to_owned(),
         _ => return None,
     };
+
     Some(format!("Mosquitto accepts IPv6 clients here, but {address} accepts only IPv4; {advice}"))
 }
 
@@ -116,30 +125,36 @@ fn check(listener: &Block) -> Result<SocketAddr, String> {
     if let Some(key) = unsupported.or(Some("use_subject_as_username").filter(|key| settings.is_true(key))) {
         return Err(format!("Rollcall does not support {key}"));
     }
+
     if settings.get("certfile").is_some() != settings.get("keyfile").is_some() {
         return Err("TLS needs both certfile and keyfile".to_owned());
     }
+
     // With these logins, x509 is the only authenticator, so a client needs both TLS and a certificate.
     let by_proxy = takes_name_from_proxy(settings);
     if !by_proxy && settings.is_true("proxy_protocol_v2_require_tls") {
         return Err("Rollcall does not support proxy_protocol_v2_require_tls; require TLS in the proxy".to_owned());
     }
+
     if !by_proxy
         && settings.is_true("require_certificate")
         && settings.get("cafile").and(settings.get("certfile")).is_none()
     {
         return Err("require_certificate needs certfile and cafile; combine the files of capath into one".to_owned());
     }
+
     let (port, host) = first_word(listener.value.trim_ascii());
     if port == "0" && !host.is_empty() {
         return Err("Rollcall does not listen on Unix sockets".to_owned());
     }
+
     let port = port.parse().ok().filter(|port| *port != 0).ok_or("the port must be a number from 1 to 65535")?;
     let ip: IpAddr = match host {
         "" => Ipv4Addr::UNSPECIFIED.into(),
         "localhost" => Ipv4Addr::LOCALHOST.into(),
         _ => host.parse().map_err(|_| "replace the host name with an IP address")?,
     };
+
     Ok(SocketAddr::new(ip, port))
 }
 

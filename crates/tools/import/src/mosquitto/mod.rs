@@ -38,20 +38,25 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
     let config = input.config.map(|path| MosquittoConfig::read(files, path, &mut plan.report)).transpose()?;
     let mut security = Section::default();
     let mut anonymous = false;
+
     if let Some(config) = &config {
         let listeners = listeners::translate(config, &mut plan.report);
         security = listeners.security.clone();
         anonymous = listeners.anonymous;
+
         let any_name = anonymous && ignores_user_names(&security, input);
         if input.passwords.is_none() && security.get("password_file").is_none() {
             plan.report.differs(&config.at, logins_without_passwords(&security, anonymous, any_name));
         }
+
         plan.configuration = Some(settings::render(config, &listeners, any_name, &mut plan.report)?);
         plan.bridges_from = Some(config.at.clone());
+
         for bridge in &config.bridges {
             bridges::translate(files, bridge, &mut plan);
         }
     }
+
     if let Some(plugin) = PLUGIN_KEYS.iter().find_map(|key| security.get(key)) {
         if input.acl.is_none() {
             return Err(format!(
@@ -60,8 +65,10 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
                 plugin.at
             ));
         }
+
         plan.report.skipped(&plugin.at, "plugins are not supported; only the given files decide logins and access");
     }
+
     let read = |given: Option<&Path>, key: &str, flag: &str| match (given, security.get(key)) {
         (Some(path), _) => TextFile::read(files, path).map(Some),
         (None, Some(setting)) => TextFile::read(files, &setting.path())
@@ -69,11 +76,13 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
             .map_err(|why| format!("{}: {why}; if the file is elsewhere, pass it with {flag}", setting.at)),
         (None, None) => Ok(None),
     };
+
     let passwords = read(input.passwords, "password_file", "--passwords")?;
     let acl = read(input.acl, "acl_file", "--acl")?;
     if let Some(file) = &passwords {
         plan.users = passwords::read(file, input.clear_passwords, &mut plan.report)?;
     }
+
     let Some(at) = acl.as_ref().map(TextFile::whole).or(config.map(|config| config.at)) else { return Ok(plan) };
 
     let mut list = PolicyList::default();

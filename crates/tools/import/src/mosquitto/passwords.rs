@@ -11,6 +11,7 @@ pub(super) fn read(file: &TextFile, clear_passwords: bool, report: &mut Report) 
             Err(why) => report.skipped(&at, why),
         }
     }
+
     accept(candidates, file, report)
 }
 
@@ -26,5 +27,6 @@ fn parse(line: &str, clear_passwords: bool) -> Result<(&str, Credential), String
     } else {
         return Err("the password is in clear text, which Mosquitto rejects; import it with --clear-passwords".into());
     };
+
     Ok((name.trim_ascii(), credential))
 }

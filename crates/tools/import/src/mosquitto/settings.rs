@@ -24,9 +24,11 @@ pub(super) fn render(
         "# Imported from Mosquitto. For the first start, set ROLLCALL_ADMIN_PASSWORD.".to_owned(),
         "\n[listeners]".to_owned(),
     ];
+
     if !listeners.addresses.contains_key("mqtt") {
         lines.push("mqtt = \"off\"".to_owned());
     }
+
     lines.extend(listeners.addresses.iter().map(|(transport, address)| format!("{transport} = \"{address}\"")));
     for (key, port) in [("http", 8080), ("admin", 8081)] {
         if listeners.addresses.values().any(|address| address.port() == port) {
@@ -34,12 +36,15 @@ pub(super) fn render(
             report.differs(&config.at, format!("a listener uses port {port}, so listeners.{key} moves to 1{port}"));
         }
     }
+
     if !listeners.proxied.is_empty() {
         lines.push(format!("proxy_protocol_listeners = {:?}\ntrusted_proxies = [\"127.0.0.1\"]", listeners.proxied));
     }
+
     if listeners.imported.iter().any(|listener| takes_name_from_proxy(&listener.settings)) {
         lines.push("proxy_certificate_name = true".to_owned());
     }
+
     if let Some(tls) = listeners.tls {
         lines.push("\n[[listeners.tls]]".to_owned());
         let client_ca = tls.is_true("require_certificate").then_some(("cafile", "client_ca_file"));
@@ -47,38 +52,48 @@ pub(super) fn render(
             // A JSON string is also a TOML string.
             lines.extend(tls.get(theirs).map(|one| format!("{ours} = {}", Value::from(one.path().to_string_lossy()))));
         }
+
         if client_ca.is_some() {
             lines.push("client_certificate_v1 = true # as in Mosquitto".to_owned());
         }
     }
+
     lines.push("\n[limits]".to_owned());
     lines.extend(limits(config, listeners, report)?.iter().map(|(key, value)| format!("{key} = {value}")));
+
     if config.broker.is_true("queue_qos0_messages") {
         lines.push("queue_qos0 = true".to_owned());
     }
+
     lines.push("\n[auth]\nfilter_at_delivery = true".to_owned());
     if listeners.anonymous {
         // Also on loopback: without the second key, the policies for all users would apply to anonymous clients.
         lines.push("anonymous = true\nanonymous_outside_loopback = true".to_owned());
     }
+
     if accepts_any_name {
         lines.push("anonymous_unknown_users = true".to_owned());
     }
+
     let reason = "a client cannot take over the client id of another user (auth.bind_account), and topics, retained \
                   messages and failed logins have lower limits; see \"Coming from Mosquitto\" in the manual";
     report.differs(&config.at, reason);
+
     if let Some(setting) = listeners.security.get("use_identity_as_username").filter(|one| one.value == "true") {
         let reason = "of several common names in a certificate, the last is the user name; Mosquitto takes the first";
         report.differs(&setting.at, reason);
         lines.push("authenticators = [\"x509\"]".to_owned());
     }
+
     if let Some(setting) = listeners.security.get("use_username_as_clientid").filter(|one| one.value == "true") {
         lines.push("bind_client_id = \"username\"".to_owned());
         report.differs(&setting.at, "a client whose id is not its user name is rejected instead of renamed");
     }
+
     if let Some(seconds) = number(&config.broker, "sys_interval", UP_TO_16_BITS, report)? {
         lines.push(format!("\n[telemetry]\nsys_interval_s = {seconds}"));
     }
+
     Ok(lines.join("\n") + "\n")
 }
 
@@ -92,6 +107,7 @@ fn limits(
         Some(0) => *UP_TO_16_BITS.end(),
         given => given.unwrap_or(DEFAULT_INFLIGHT),
     };
+
     let expiry = broker.get("persistent_client_expiration").map(duration_s).transpose()?;
     let packet = number(broker, "max_packet_size", PACKET_BYTES, report)?.filter(|bytes| *bytes > 0);
     let packet = packet.unwrap_or_else(|| {
@@ -100,6 +116,7 @@ fn limits(
         bytes
     });
     let payload = number(broker, "message_size_limit", 1..=packet, report)?.filter(|bytes| *bytes > 0);
+
     // One listener without a limit leaves the total without one.
     let mut connections = Some(0).filter(|_| !listeners.imported.is_empty());
     for listener in &listeners.imported {
@@ -109,16 +126,19 @@ fn limits(
             report.differs(&setting.at, "limits.connections is one limit for all listeners together");
         }
     }
+
     let queue_messages = number(broker, "max_queued_messages", UP_TO_32_BITS, report)?;
     let queue_bytes = number(broker, "max_queued_bytes", UP_TO_32_BITS, report)?.filter(|bytes| *bytes > 0);
     if let (Some(setting), Some(0), None) = (broker.get("max_queued_messages"), queue_messages, queue_bytes) {
         report
             .differs(&setting.at, "a queue is never unlimited; the default of limits.client_queue_bytes still applies");
     }
+
     let keep_alive = number(broker, "max_keepalive", UP_TO_16_BITS, report)?;
     if let (Some(setting), Some(1..)) = (broker.get("max_keepalive"), keep_alive) {
         report.differs(&setting.at, "the limit applies to MQTT 5 only; MQTT 3 clients connect with any keep-alive");
     }
+
     let limits = [
         ("connections", connections),
         ("client_inflight", Some(inflight)),
@@ -130,6 +150,7 @@ fn limits(
         ("payload_bytes_max", Some(payload.unwrap_or(packet))),
         ("topic_alias_max", number(&listeners.security, "max_topic_alias", UP_TO_16_BITS, report)?),
     ];
+
     Ok(limits.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
 }
 
@@ -147,6 +168,7 @@ fn number(
     if clamped != given {
         report.differs(&setting.at, format!("{key} is out of Rollcall's range, and becomes {clamped}"));
     }
+
     Ok(Some(clamped))
 }
 

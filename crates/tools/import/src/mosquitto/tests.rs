@@ -45,6 +45,7 @@ fn text_that_is_a_wildcard_only_in_policies_grants_nothing() {
         ("b", Pub, "b", false), ("b", Pub, "t/b", false), ("b", Sub, "$events/#", false), ("b", Pub, "d/1", true),
         ("b", Pub, "d/e/${x}/1", false),
     ]);
+
     let lines: Vec<_> = plan.report.findings().iter().filter_map(|finding| finding.at.line).collect();
     assert_eq!(lines, [1, 6, 7, 8, 9, 11]);
 }
@@ -103,6 +104,7 @@ fn listeners_and_limits_become_a_configuration() {
                   listener 8883 ::1\npassword_file users\ncertfile C:\\c.pem\nkeyfile /k.pem\n";
     let users = format!("a:{HASH}\n");
     let files = [("m.conf", main), ("d/B.conf", second), ("d/a.conf", first), ("d/README", "?"), ("users", &users)];
+
     let plan = import(&files).unwrap();
     let configuration = plan.configuration.as_deref().unwrap();
     for line in [
@@ -114,6 +116,7 @@ fn listeners_and_limits_become_a_configuration() {
     ] {
         assert!(configuration.contains(line), "{line} in {configuration}");
     }
+
     assert!(!configuration.contains("anonymous"));
     assert!(findings(&plan).contains("d/B.conf:1: skipped: the listener is not imported: its password_file differs"));
     assert_decisions(&plan, &[("a@car-1", Connect, "", true), ("a@bus", Connect, "", false), ("a", Pub, "x", true)]);

@@ -73,6 +73,7 @@ pub(crate) fn test(lints: bool) -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| matches!(step.name, "build" | "tests"));
     steps.iter_mut().for_each(|step| step.lints = lints);
+
     if let Some(tests) = steps.last_mut() {
         tests.timings = true;
         tests.arguments.push("--".to_owned());
@@ -80,6 +81,7 @@ pub(crate) fn test(lints: bool) -> Vec<Step> {
         tests.environment.push((SCENARIO_FILTERS_VARIABLE, CORE_SCENARIOS.join(" ")));
         tests.test_filters = LONG_TESTS.into_iter().chain(CORE_SCENARIOS).map(str::to_owned).collect();
     }
+
     steps
 }
 
@@ -103,15 +105,18 @@ pub(crate) fn ci_checks() -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| step.name != "tests");
     let build = steps.pop();
+
     // The static checks use one core at most, so the build starts beside them. The second call waits for cargo's lock.
     steps.insert(0, Step { name: "early build", background: true, ..build_binaries() });
     steps.push(build_binaries());
     steps.extend(build.map(|build| Step { background: true, ..build }));
+
     // CI uses a fixed random seed; `cargo xtask campaign` tries new ones.
     let chaos = chaos_step("chaos", vec!["--short".to_owned(), "--seed=1".to_owned()]);
     steps.push(Step { timeout: StepTimeout::Total(DRILL_TIMEOUT), ..chaos });
     steps.push(chart_drill());
     steps.push(console_drill());
+
     // The fuzzing phase takes minutes; the campaign runs it.
     let environment = vec![("ROLLCALL_OPENAPI_PHASES", "examples,coverage".to_owned())];
     steps.push(Step { environment, ..openapi_drill() });

@@ -50,6 +50,7 @@ pub(crate) fn package_drill() -> Vec<Step> {
         timeout: StepTimeout::Total(DRILL_TIMEOUT),
         ..step("package drill", &["target/debug/rollcall"], "read the failed check and the journal printed above")
     });
+
     steps
 }
 
@@ -59,6 +60,7 @@ pub(crate) fn platforms() -> Vec<Step> {
         program: Some(Program::Script(path)),
         ..step(name, arguments, "fix the error printed above")
     };
+
     vec![
         build_binaries(),
         script("tests/platforms/macos", "macOS", &[]),
@@ -95,6 +97,7 @@ pub(crate) fn suites(paho: &str, mosquitto: &str) -> Vec<Step> {
         timeout: StepTimeout::Total(DRILL_TIMEOUT),
         ..step("suites", &["target/debug/rollcall", paho, mosquitto], "read the output in target/suites/")
     });
+
     steps
 }
 
@@ -130,5 +133,6 @@ fn container_drill(from_source: bool) -> Step {
         // No timeout, because most of the time is spent compiling.
         drill.timeout = StepTimeout::None;
     }
+
     drill
 }

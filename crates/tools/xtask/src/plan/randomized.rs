@@ -11,6 +11,7 @@ pub(crate) fn simulate(first: u64, seeds: u64, seed: Option<u64>, fleet: bool) -
         Some(seed) => run.arguments.extend(["--seed".to_owned(), seed.to_string()]),
         None => run.arguments.extend([format!("--first={first}"), format!("--seeds={seeds}")]),
     }
+
     run.arguments.extend(fleet.then(|| "--fleet".to_owned()));
     vec![build_binaries(), run]
 }
@@ -23,6 +24,7 @@ pub(crate) fn raft_simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<St
             vec![("ROLLCALL_SIMULATION_FIRST", first.to_string()), ("ROLLCALL_SIMULATION_SEEDS", seeds.to_string())]
         }
     };
+
     let filter = "raft::fuzz";
     let test = ["test", "--workspace", "--test", "simulation", filter, "--", "--nocapture"];
     vec![Step {
@@ -66,6 +68,7 @@ pub(crate) fn chaos(arguments: &[String], mutants: bool) -> Vec<Step> {
     if !mutants {
         return vec![build(), chaos_step("cells", arguments.to_vec())];
     }
+
     // Include one test target so that dependencies get the same features as in every other build.
     let with_mutants =
         ["build", "--workspace", "--bins", "--test", "histories", "--features", "rollcall-server/mutants"];

@@ -35,6 +35,7 @@ pub(crate) fn soak(minutes: u64, rate: u64) -> Vec<Step> {
         run.environment =
             vec![("ROLLCALL_SOAK_MINUTES", minutes.to_string()), ("ROLLCALL_SOAK_RATE", rate.to_string())];
     }
+
     steps
 }
 
@@ -47,6 +48,7 @@ pub(crate) fn storm(clients: u32, events: u64) -> Vec<Step> {
         run.environment =
             vec![("ROLLCALL_STORM_CLIENTS", clients.to_string()), ("ROLLCALL_STORM_EVENTS", events.to_string())];
     }
+
     steps
 }
 
@@ -59,6 +61,7 @@ pub(crate) fn outages(messages: u64, silence_s: u64) -> Vec<Step> {
         run.environment =
             vec![("ROLLCALL_SINK_MESSAGES", messages.to_string()), ("ROLLCALL_SINK_SILENCE_S", silence_s.to_string())];
     }
+
     steps
 }
 

@@ -23,14 +23,17 @@ pub(super) fn occupy_client_ids(cluster: &Cluster) -> Connection {
         let response = api(cluster, 0, "PUT", "device-identities/labelled", &json!({"keyless": true}));
         if response.status < 300 { Ok(()) } else { Err(response.text()) }
     });
+
     let connect = |id| user_connect(Version::V5, id);
     for connect in [connect("stored").persistent(false), connect("released")] {
         log_in(cluster, 0, &connect).unwrap().disconnect().unwrap();
         cluster.wait_online(&[0], &connect.client_id(), false, WITHIN);
     }
+
     let mut disabled = log_in(cluster, 0, &connect("disabled")).unwrap();
     put_rule(cluster, "device-identities/disabled", &json!({"keyless": true, "enabled": false}));
     assert_closed(&mut disabled, ADMINISTRATIVE_ACTION, WITHIN);
+
     log_in(cluster, 0, &connect("online")).unwrap()
 }
 
@@ -47,10 +50,12 @@ fn status(cluster: &Cluster, node: usize, (name, password): (&str, &str), method
 fn http_accepts_the_same_client_ids_as_connect_on_every_node() {
     let cluster = Cluster::start(Options { partitions: 1, replicas: 1, ..Options::beside_others() });
     let _online = occupy_client_ids(&cluster);
+
     for (id, _) in CLIENT_IDS {
         let policy = json!({"effect": "allow", "actions": ["sub"], "resources": ["$events/#"], "client_id": id});
         put_rule(&cluster, &format!("policies/{id}"), &policy);
     }
+
     put_rule(&cluster, "users/other", &json!({"password": OTHER.1, "role": "client"}));
     for node in ALL {
         for (id, is_usable) in CLIENT_IDS {
@@ -58,6 +63,7 @@ fn http_accepts_the_same_client_ids_as_connect_on_every_node() {
                 let got = status(&cluster, node, OTHER, method, &format!("{path}?client_id={id}"));
                 assert_eq!(got, if is_usable { 200 } else { 403 }, "{path} as {id} on node {node}");
             }
+
             let request = json!({"action": "connect", "username": OTHER.0, "client_id": id});
             assert_eq!(
                 json_of(&api(&cluster, node, "POST", "policies/explain", &request))["allowed"],
@@ -66,6 +72,7 @@ fn http_accepts_the_same_client_ids_as_connect_on_every_node() {
             );
             assert_eq!(log_in(&cluster, node, &account_connect(OTHER, Version::V5, id)).is_ok(), is_usable, "{id}");
         }
+
         for target in ["/topics/a?client_id=online", "/keep-alive?client-id=online&interval=90"] {
             assert_eq!([OTHER, OPERATOR].map(|user| status(&cluster, node, user, "POST", target)), [403, 200]);
         }
@@ -82,10 +89,12 @@ fn labels_need_no_keys_and_keys_come_with_a_warning() {
         assert_eq!(code, Some(0), "{text}");
         text
     };
+
     let import = |text: &str, flags: &[&str]| {
         std::fs::write(file.path(), text).unwrap();
         run(&[&["import", file.path().to_str().unwrap()], flags].concat())
     };
+
     let connects = |id| log_in(&cluster, 0, &user_connect(Version::V5, id)).is_ok();
     assert!(run(&["add", "online"]).contains("warning: 1 client id is now reserved"));
     assert!(import("client_id\nkeyed", &["--dry-run"]).contains("--keyless"));
@@ -115,11 +124,13 @@ fn an_address_policy_applies_to_a_websocket_client_behind_a_trusted_proxy() {
         listeners: "trusted_proxies = ['127.0.0.0/8']\n".to_owned(),
         ..one_node(String::new())
     });
+
     put_rule(
         &cluster,
         "policies/nobody-connects",
         &json!({"effect": "deny", "actions": ["connect"], "ip": "192.0.2.9"}),
     );
+
     let connack_code = |forwarded_for: &str| {
         let mut stream = TcpStream::connect(cluster.nodes[0].addresses.ws).unwrap();
         stream.set_read_timeout(Some(WITHIN)).unwrap();
@@ -130,7 +141,9 @@ fn an_address_policy_applies_to_a_websocket_client_behind_a_trusted_proxy() {
              X-Forwarded-For: {forwarded_for}\r\n\r\n"
         )
         .unwrap();
+
         assert!(BufReader::new(&stream).lines().any(|line| line.unwrap().is_empty()));
+
         let connect = user_connect(Version::V5, "browser").bytes();
         let mut frame = [0; 6];
         stream.write_all(&[&[0x82, 0x80 | connect.len() as u8, 0, 0, 0, 0], &connect[..]].concat()).unwrap();

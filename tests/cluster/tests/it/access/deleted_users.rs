@@ -37,14 +37,18 @@ fn a_new_user_of_the_same_name_inherits_nothing_but_a_changed_user_keeps_all() {
     change(&cluster, "DELETE", "users/seller", &Value::Null);
     put_seller(&cluster, "second");
     assert!(!arrive(&cluster, 0, &device("second", "offline")).1);
+
     let buyer = Connection::connect(cluster.nodes[0].addresses.mqtt, &persistent(Version::V5, "sold"));
     assert_eq!(buyer.map(|(_, connack)| connack.session_present), Ok(false), "the id is free at once");
     assert_closed(&mut connected, NOT_AUTHORIZED, WITHIN);
+
     cluster.nodes[2].start();
     cluster.wait_node_ready(2);
+
     for id in ["connected", "on-stopped-node"] {
         assert!(!arrive(&cluster, 2, &device("second", id)).1, "{id}");
     }
+
     deadline::until("the session of a device that never returns ends", WITHIN, || {
         let response = call(&cluster, (0, ADMIN), "GET", "sessions/untouched", &Value::Null);
         if response.status == 404 { Ok(()) } else { Err(response.text()) }
@@ -63,6 +67,7 @@ fn a_shared_subscription_that_is_created_again_at_once_has_no_backlog() {
     let cluster = Cluster::beside_others();
     put_seller(&cluster, "first");
     let ends = ["clean start", "clean start without expiry", "new user", "new user and client id"];
+
     // Several rounds, because the leader's periodic check sometimes comes first.
     for (round, end) in ends.iter().cycle().take(3 * ends.len()).enumerate() {
         let id = format!("member-{round}");
@@ -70,10 +75,12 @@ fn a_shared_subscription_that_is_created_again_at_once_has_no_backlog() {
         let filter = format!("$share/g/{topic}");
         subscribed(&cluster, 1, &device("first", &id), &filter, 1).disconnect().unwrap();
         publish(&cluster, 0, &topic, 1, 0..1);
+
         if end.starts_with("new user") {
             change(&cluster, "DELETE", "users/seller", &Value::Null);
             put_seller(&cluster, "first");
         }
+
         let next = match *end {
             "clean start" => Connect { clean: true, ..device("first", &id) },
             "clean start without expiry" => account_connect(("seller", "first"), Version::V5, &id),
@@ -81,6 +88,7 @@ fn a_shared_subscription_that_is_created_again_at_once_has_no_backlog() {
             _ => device("first", &format!("other-{round}")),
         };
         let mut member = subscribed(&cluster, 0, &next, &filter, 1);
+
         deadline::until("the old message is dropped", WITHIN, || {
             let dropped: f64 = (cluster.nodes.iter())
                 .flat_map(|node| metrics::samples(node.addresses.admin, "rollcall_messages_dropped_total").unwrap())
@@ -88,6 +96,7 @@ fn a_shared_subscription_that_is_created_again_at_once_has_no_backlog() {
                 .sum();
             if dropped > round as f64 { Ok(()) } else { Err(format!("{end}: {dropped} drops")) }
         });
+
         publish(&cluster, 0, &topic, 1, 1..2);
         assert_eq!(take(&mut member, 1), [1], "{end}");
     }
@@ -97,12 +106,14 @@ fn a_shared_subscription_that_is_created_again_at_once_has_no_backlog() {
 fn a_will_is_dropped_on_every_path_once_its_user_or_its_permission_is_gone() {
     let cluster = Cluster::beside_others();
     put_seller(&cluster, "first");
+
     let clean = |id| user_connect(Version::V5, id);
     let mut watchers = [
         subscribed(&cluster, 0, &clean("plain"), "wills/#", 1),
         subscribed(&cluster, 1, &clean("member"), "$share/g/wills/#", 1),
         subscribed(&cluster, 2, &persistent(Version::V5, "persistent"), "wills/#", 1),
     ];
+
     // One client id throughout, so that its wills are in order and the last one shows that none came before it.
     let with_will =
         |topic, payload| account_connect(("seller", "first"), Version::V5, "car").will(topic, payload, 1, true);
@@ -112,11 +123,13 @@ fn a_will_is_dropped_on_every_path_once_its_user_or_its_permission_is_gone() {
             assert_eq!(next_text(watcher, WITHIN), payload);
         }
     };
+
     let deny = json!({"effect": "deny", "actions": ["pub"], "resources": ["wills/secret"]});
     for by_takeover in [false, true] {
         let connection = arrive(&cluster, 0, &with_will("wills/secret", "denied")).0;
         change(&cluster, "PUT", "policies/no-wills", &deny);
         change(&cluster, "PUT", "policies/no-wills/place", &json!({"place": 0}));
+
         let request = json!({"action": "pub", "topic": "wills/secret", "client_id": "car", "username": "seller"});
         for place in 0..3 {
             deadline::until("the node has the policy", WITHIN, || {
@@ -124,10 +137,12 @@ fn a_will_is_dropped_on_every_path_once_its_user_or_its_permission_is_gone() {
                 if text.contains("no-wills") { Ok(()) } else { Err(text) }
             });
         }
+
         if !by_takeover {
             drop(connection);
             cluster.wait_online(&[0], "car", false, WITHIN);
         }
+
         expect_only_the_next_will("allowed");
         change(&cluster, "DELETE", "policies/no-wills", &Value::Null);
     }

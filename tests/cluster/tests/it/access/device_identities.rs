@@ -79,6 +79,7 @@ fn run(cluster: &Cluster, arguments: &[&str]) -> String {
 fn assert_rejected(cluster: &Cluster, connect: &Connect, cause: &str) {
     let refused = Connection::connect(cluster.nodes[1].addresses.mqtt, connect).err();
     assert_eq!(refused, Some(Refused::Code(BAD_CREDENTIALS)), "{cause}");
+
     deadline::until(cause, WITHIN, || {
         let listed = run(cluster, &["refusals"]);
         assert!(!listed.contains("sig="), "{listed}");
@@ -104,6 +105,7 @@ fn wrong_tokens_are_rejected_with_their_cause(cluster: &Cluster) {
     assert_rejected(cluster, &with_password("van", &token("car", KEY, FAR_FUTURE_S)), "for another client id");
     assert_rejected(cluster, &device("ghost", KEY), "no device identity");
     assert_rejected(cluster, &with_password("van", "SharedAccessSignature sr=van"), "malformed");
+
     let (mut expiring, _) = arrive(cluster, 0, &with_password("car", &token("car", KEY, now_s() + 4)));
     assert!(!expiring.to_the_end(WITHIN).unwrap().is_empty(), "a connection ends with its token");
 }
@@ -117,6 +119,7 @@ fn disabling_or_deleting_disconnects_the_device(cluster: &Cluster) {
         cluster.wait_online(&[0, 1, 2], command, false, WITHIN);
         assert_rejected(cluster, &device(command, KEY), cause);
     }
+
     run(cluster, &["devices", "enable", "disable"]);
     cluster.connect_as(1, &device("disable", KEY)).ping().unwrap();
 }
@@ -125,19 +128,24 @@ fn an_identity_reserves_its_client_id(cluster: &Cluster) {
     let other_user = user_connect(Version::V5, "tram").persistent(false);
     let (mut earlier, _) = arrive(cluster, 2, &other_user);
     put(cluster, "device-identities/tram", &json!({"primary_key": KEY}));
+
     let (mut tram, _) = arrive(cluster, 2, &device("tram", KEY));
     assert_closed(&mut earlier, SESSION_TAKEN_OVER, WITHIN);
+
     tram.ping().unwrap();
     drop(tram);
     cluster.wait_online(&[0, 1, 2], "tram", false, WITHIN);
+
     for node in &cluster.nodes {
         assert_eq!(Connection::connect(node.addresses.mqtt, &other_user).err(), Some(Refused::Code(NOT_AUTHORIZED)));
     }
     assert!(run(cluster, &["refusals"]).contains("has a device identity"));
+
     let authorization = http::basic(USER.0, USER.1);
     let target = "/topics/trams?client_id=tram";
     let headers = [("Authorization", authorization.as_str())];
     assert_error(&http::post(cluster.nodes[0].addresses.http, target, &headers, b"forged").unwrap(), 403, "reserved");
+
     run(cluster, &["devices", "remove", "tram"]);
     cluster.connect_as(0, &other_user).ping().unwrap();
 }
@@ -148,6 +156,7 @@ fn a_rotation_keeps_the_other_key_and_the_connection(cluster: &Cluster) {
     let rotated: Value =
         serde_json::from_str(&run(cluster, &["devices", "rotate", "bus", "primary", "--json"])).unwrap();
     assert_rejected(cluster, &device("bus", KEY), "matches neither key");
+
     connection.ping().unwrap();
     for key in [OTHER_KEY, rotated["primary_key"].as_str().unwrap()] {
         cluster.connect_as(1, &device("bus", key)).ping().unwrap();
@@ -158,10 +167,12 @@ fn only_an_admin_reads_keys_and_that_is_audited(cluster: &Cluster) {
     for path in ["device-keys", "device-keys/car"] {
         assert_eq!(call(cluster, (1, OPERATOR), "GET", path, &Value::Null).status, 403);
     }
+
     for path in ["device-identities", "device-identities/car"] {
         assert!(!parsed(&call(cluster, (1, OPERATOR), "GET", path, &Value::Null)).to_string().contains(KEY));
     }
     assert!(run(cluster, &["devices", "keys", "car"]).contains(KEY));
+
     let audit = api(cluster, 0, "GET", "audit", &Value::Null).text();
     assert!(audit.contains("read_device_keys") && !audit.contains(KEY), "{audit}");
     assert_error(&api(cluster, 0, "PUT", "device-identities/car", &json!({"primary_key": "YQ=="})), 422, "16");
@@ -175,6 +186,7 @@ fn assert_properties_reach_messages_and_wills(cluster: &Cluster) {
     let (mut meter, _) = arrive(cluster, 1, &connect);
     meter.publish_acknowledged("meters/reading", b"1", false).unwrap();
     drop(meter);
+
     for _ in 0..2 {
         let packet = next_publish(&mut subscriber, WITHIN);
         assert_eq!(properties::user_pairs(properties::of(&packet)), [("site", "hall 7")]);

@@ -39,6 +39,7 @@ fn dry_run(cluster: &Cluster, way: &Way<'_>) -> Value {
             serde_json::from_str(text.lines().next().unwrap()).unwrap()
         }
     };
+
     result.get("change_findings").unwrap_or(&result["findings"]).clone()
 }
 
@@ -53,6 +54,7 @@ fn assert_same<T>(cluster: &Cluster, prepare: impl Fn() -> T, ways: &[Way<'_>], 
             if has_parts && found.len() == expected.len() { Ok(found) } else { Err(json!(found).to_string()) }
         });
         assert_eq!(first.get_or_insert_with(|| findings.clone()), &findings, "{way:?}");
+
         match way {
             Way::Api(method, path, body) => assert_eq!(send(cluster, method, path, body), json!(findings), "{way:?}"),
             Way::Command(line, content) => {
@@ -71,6 +73,7 @@ fn a_policy_change(cluster: &Cluster, effect: &str, topics: &[&str], expected: &
         "[[policies]]\nname='p'\neffect='{effect}'\nactions=['sub']\nusername='{}'\nresources={topics:?}",
         USER.0
     );
+
     let ways = [
         Way::Api("PUT", "policies/p", policy(topics)),
         Way::Api("POST", "policy-changes", json!({"set": [policy(topics)]})),
@@ -78,13 +81,16 @@ fn a_policy_change(cluster: &Cluster, effect: &str, topics: &[&str], expected: &
         Way::Command("policies set FILE", policy(topics).to_string()),
         Way::Command("apply FILE", manifest),
     ];
+
     let prepare = || send(cluster, "POST", "policy-changes", &json!({"set": [policy(&["old"])], "place": 0}));
     assert_same(cluster, prepare, &ways, expected);
+
     send(cluster, "DELETE", "policies/p", &Value::Null);
 }
 
 fn a_fleet_with_a_typo(cluster: &Cluster) {
     send(cluster, "PUT", "device-identities/never-seen", &json!({}));
+
     let fleet = json!({"client_ids": ["car-*", "never-*", "cra-*"]});
     let ways = [
         Way::Command("apply FILE", format!("[fleets.f]\nclient_ids = {}", fleet["client_ids"])),
@@ -104,6 +110,7 @@ fn a_deleted_user(cluster: &Cluster) {
         Way::Command("apply FILE --prune=users", manifest),
         Way::Command("import users FILE --prune", format!("username,password\n{},x\n{},x", USER.0, FORBIDDEN_USER.0)),
     ];
+
     let prepare = || {
         send(cluster, "PUT", "users/seller", &json!({"password": "x"}));
         let device = |id| persistent(Version::V5, id).account(Some("seller"), Some("x"));
@@ -111,6 +118,7 @@ fn a_deleted_user(cluster: &Cluster) {
         publish(cluster, 0, "queued", 1, 0..3);
         subscribed(cluster, 0, &device("online"), "other", 1)
     };
+
     assert_same(
         cluster,
         prepare,
@@ -125,6 +133,7 @@ fn a_deleted_sink(cluster: &Cluster) {
         Way::Command("resources delete sinks s", String::new()),
         Way::Command("apply FILE --prune=sinks --discard-records", "[sinks]".to_owned()),
     ];
+
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let sink = json!({"type": "http", "url": format!("http://{}/", silent.local_addr().unwrap())});
     let prepare = || {
@@ -139,6 +148,7 @@ fn a_deleted_sink(cluster: &Cluster) {
 fn a_demoted_user(cluster: &Cluster) {
     send(cluster, "PUT", "policies/default_policy", &json!({"effect": "allow", "actions": ["connect", "pub", "sub"]}));
     send(cluster, "PUT", "users/reader", &json!({"password": "x", "role": "viewer"}));
+
     let _reader = subscribed(
         cluster,
         0,
@@ -146,6 +156,7 @@ fn a_demoted_user(cluster: &Cluster) {
         "$events/alarm_cleared",
         0,
     );
+
     let demote = [Way::Command("users role reader client", String::new())];
     assert_same(cluster, || (), &demote, &["suspended: 1", "role_lowered"]);
 }
@@ -154,14 +165,17 @@ fn a_demoted_user(cluster: &Cluster) {
 fn a_change_gets_the_same_findings_on_every_path() {
     let cluster = &Cluster::beside_others();
     let _car = subscribed(cluster, 2, &user_connect(Version::V5, "car-1"), "cmd", 1);
+
     a_policy_change(cluster, "allow", &[], &["allows_all_topics"]);
     a_policy_change(cluster, "deny", &["cmd", "$share/g/old"], &["suspended: 1", "deny_narrowed", "share_prefix"]);
     a_deleted_user(cluster);
     a_deleted_sink(cluster);
     a_fleet_with_a_typo(cluster);
     subscribed(cluster, 0, &persistent(Version::V5, "car-2"), "cmd", 1).disconnect().unwrap();
+
     let block = [Way::Command("block-rules add b --client-id car-*", String::new())];
     assert_same(cluster, || (), &block, &["disconnected: 1", "cannot connect again: 1"]);
     assert_same(cluster, || (), &[Way::Api("DELETE", "block-rules/b", Value::Null)], &["block_lifted"]);
+
     a_demoted_user(cluster);
 }

@@ -70,11 +70,13 @@ fn flood(to: SocketAddr, count: usize, says: Says, flood: &Flood) {
             if flood.over.load(SeqCst) {
                 return;
             }
+
             if socket.as_ref().is_none_or(|(stream, _)| !is_open(stream)) {
                 // One that cannot be opened in time is tried again in the next round.
                 *socket = TcpStream::connect_timeout(&to, ROUND).ok().map(|stream| (stream, 0));
                 flood.opened.fetch_add(usize::from(socket.is_some()), SeqCst);
             }
+
             if let Some((stream, round)) = socket {
                 let said = stream.set_nonblocking(true).and_then(|()| stream.write(says(*round)));
                 *round += 1;
@@ -83,9 +85,11 @@ fn flood(to: SocketAddr, count: usize, says: Says, flood: &Flood) {
                 }
             }
         }
+
         if std::mem::take(&mut first) {
             flood.standing.fetch_add(1, SeqCst);
         }
+
         while began.elapsed() < ROUND && !flood.over.load(SeqCst) {
             deadline::pause();
         }
@@ -120,14 +124,18 @@ fn healthy_ones(cluster: &Cluster, thread: usize, flood: &Flood) -> (usize, usiz
         let client_id = format!("healthy-{number}");
         let before = flood.opened.load(SeqCst);
         there.push(let_in(cluster, &client_id));
+
         let since = flood.opened.load(SeqCst);
         cluster.assert_online(&[0], &client_id, true);
+
         connects = connects.max(since - before);
         queries = queries.max(flood.opened.load(SeqCst) - since);
     }
+
     for connection in &mut there {
         connection.ping().expect("it is connected still");
     }
+
     (connects, queries)
 }
 
@@ -149,11 +157,13 @@ fn unanswered(cluster: &Cluster, cause: &str) -> f64 {
 fn ten_thousand_unauthenticated_connections_do_not_block_clients() {
     let sockets = SILENT + SLOW + GARBAGE + HALF_REQUESTS;
     assert!(open_files::raised() >= sockets + OTHER_FILES, "this needs so many open files: {}", sockets + OTHER_FILES);
+
     let options = Options {
         messages_per_second: 0,
         connect_timeout_ms: CONNECT_TIMEOUT_MS,
         ..Options::alone("measures latency under 10 000 connections")
     };
+
     let cluster = Cluster::start(options);
     let state = Flood { over: AtomicBool::new(false), opened: AtomicUsize::new(0), standing: AtomicUsize::new(0) };
     let addresses = &cluster.nodes[0].addresses;
@@ -164,12 +174,15 @@ fn ten_thousand_unauthenticated_connections_do_not_block_clients() {
             let state = &state;
             scope.spawn(move || flood(to, count, says, state));
         }
+
         deadline::until("the flood to stand", Duration::from_secs(60), || {
             let standing = state.standing.load(SeqCst);
             if standing == KINDS.len() { Ok(()) } else { Err(format!("{standing} of the kinds are open")) }
         });
+
         all_healthy_ones(&cluster, &state)
     });
+
     let opened = state.opened.load(SeqCst);
     let crowded_out = unanswered(&cluster, "crowded_out");
     println!(
@@ -177,6 +190,7 @@ fn ten_thousand_unauthenticated_connections_do_not_block_clients() {
     );
     assert!(crowded_out > 0.0, "the flood was never too large");
     assert!(unanswered(&cluster, "connect_timeout") < 1.0, "a time limit made room");
+
     // So many at most were there before a client, and those that come later may not overtake it.
     assert!(connects < sockets && queries < sockets, "{connects} opened until a CONNACK, {queries} until an answer");
 }

@@ -94,6 +94,7 @@ fn cluster_rate_limits_reject_excess_requests() {
         });
         let refused = (0..5).filter_map(|_| connect(&cluster, 1, version, "soon").err()).collect::<Vec<_>>();
         assert!(refused.contains(&connect_code) && refused.iter().all(|code| *code == connect_code), "{refused:02x?}");
+
         let codes: Vec<u8> = (0..5).map(|number| subscribe(&mut connection, &format!("t/{number}"))).collect();
         assert!(codes.contains(&subscribe_code), "{codes:02x?}");
         assert!(codes.iter().all(|code| [0, subscribe_code].contains(code)), "{codes:02x?}");
@@ -131,11 +132,13 @@ fn the_connect_rate_quota_follows_demand_across_nodes() {
                     }
                 });
             }
+
             deadline::holds("no more are let in than the instance may", COUNTED_FOR, || {
                 let let_in = let_in.load(SeqCst);
                 let allowed = f64::from(CONNECTS) * began.elapsed().as_secs_f64() + f64::from(BURST);
                 if f64::from(let_in) <= allowed { Ok(()) } else { Err(format!("{let_in}, and {allowed} are allowed")) }
             });
+
             // The others keep a little for who comes first.
             let even = f64::from(CONNECTS / 3);
             let most = f64::from(CONNECTS * 2 / 3);
@@ -147,6 +150,7 @@ fn the_connect_rate_quota_follows_demand_across_nodes() {
                     false => Err(format!("it has {part} and is asked for {asked}")),
                 }
             });
+
             println!("n{} let {} in within {:?}", place + 1, let_in.load(SeqCst), began.elapsed());
             assert!(let_in.load(SeqCst) > 0, "n{} lets nobody in", place + 1);
         });

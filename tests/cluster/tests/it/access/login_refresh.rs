@@ -93,9 +93,11 @@ fn changes_in_postgres_reach_connections_sessions_and_wills() {
         "UPDATE grants SET topic = 'new' WHERE name <> 'kept'; DELETE FROM accounts WHERE name = 'deleted';
          UPDATE accounts SET secret = 'other' WHERE name = 'rotated'",
     );
+
     refreshed(&cluster, &["--username", "deleted"]);
     assert_closed(&mut deleted, 0x87, WITHIN);
     assert!(online.publish_acknowledged("up", b"", false).unwrap() < 0x80, "it was not selected");
+
     refreshed(&cluster, &[]);
     assert_closed(&mut rotated, 0x87, WITHIN);
     assert_eq!(online.publish_acknowledged("up", b"", false), Ok(0x87));
@@ -103,13 +105,16 @@ fn changes_in_postgres_reach_connections_sessions_and_wills() {
         ["online", "offline", "deleted", "kept"].map(|id| is_suspended(&cluster, id)),
         [true, true, true, false]
     );
+
     publish(&cluster, 0, "cmd", 1, 0..2);
 
     postgres.query("UPDATE grants SET topic = 'cmd' WHERE name <> 'kept'");
     for id in ["online", "offline"] {
         refreshed(&cluster, &["--client-id", id]);
     }
+
     let mut offline = resume(&cluster, 0, &device("offline"));
+
     // A refresh does not wait for the routes of resumed subscriptions.
     deadline::until("the subscriptions deliver again", WITHIN, || {
         publish(&cluster, 0, "cmd", 1, 2..3);
@@ -121,6 +126,7 @@ fn changes_in_postgres_reach_connections_sessions_and_wills() {
             other => Err(format!("{other:?}")),
         }
     });
+
     publish(&cluster, 0, "cmd", 1, 2..3);
     assert_gets(&mut offline, 2..3);
     assert_only_last_will(&cluster, &mut watcher, &["online", "delayed", "kept"]);
@@ -139,10 +145,12 @@ fn changes_in_postgres_reach_connections_sessions_and_wills() {
 fn revoked_messages_are_withheld_after_an_unsubscribe() {
     let Some(postgres) = Postgres::start("revoked messages", &PostgresOptions::default()) else { return };
     postgres.query(TABLES);
+
     let cluster = Cluster::start(one_node(configuration(&postgres.address()) + QUERIES));
     let mut clients =
         ["online", "offline"].map(|id| subscribed(&cluster, 0, &device(id).with(&[RECEIVE_MAXIMUM, 0, 1]), "cmd", 1));
     publish(&cluster, 0, "cmd", 1, 0..3);
+
     let [in_flight, _] = clients.each_mut().map(|client| {
         let first = next_packet(client);
         assert_eq!(client.subscribe_at("new/#", 1), Ok(Vec::new()));
@@ -150,6 +158,7 @@ fn revoked_messages_are_withheld_after_an_unsubscribe() {
         assert_eq!(next_packet(client).kind(), kind::UNSUBACK);
         first.delivered(Version::V5).unwrap().packet_id.unwrap()
     });
+
     // This rule allows the filter, but not the topics that it matches.
     postgres.query("UPDATE grants SET topic = 'eq new/#'");
     refreshed(&cluster, &[]);
@@ -165,13 +174,16 @@ fn logins_and_refreshes_move_to_the_next_host() {
     let (Some(mut first), Some(mut second)) = (start(), start()) else { return };
     first.query(TABLES);
     second.query(&format!("{TABLES}; DELETE FROM accounts WHERE name = 'deleted'"));
+
     let hosts = format!("{},{}", first.address(), second.address());
     let cluster = Cluster::start(one_node(configuration(&hosts) + QUERIES));
     let mut deleted = log_in(&cluster, 0, &device("deleted")).unwrap();
+
     first.pause();
     log_in(&cluster, 0, &device("kept")).unwrap();
     refreshed(&cluster, &["--client-id", "deleted"]);
     assert_closed(&mut deleted, 0x87, WITHIN);
+
     first.resume();
     second.crash();
     log_in(&cluster, 0, &device("deleted")).unwrap();
@@ -181,10 +193,13 @@ fn logins_and_refreshes_move_to_the_next_host() {
 fn while_postgres_fails_logins_are_unavailable_and_devices_stay() {
     let Some(mut postgres) = Postgres::start("login outage", &PostgresOptions::default()) else { return };
     postgres.query(TABLES);
+
     let more = configuration(&postgres.address()) + QUERIES + "timeout_s = 1\n";
     postgres.stop();
+
     let cluster = Cluster::start(Options { more, ..Options::beside_others() });
     postgres.restart();
+
     let mut kept = log_in(&cluster, 1, &device("kept")).unwrap();
     let faults: [[fn(&mut Postgres); 2]; 3] = [
         [Postgres::crash, Postgres::restart],
@@ -194,6 +209,7 @@ fn while_postgres_fails_logins_are_unavailable_and_devices_stay() {
             |db| drop(db.query("ALTER TABLE gone RENAME TO grants")),
         ],
     ];
+
     for [fail, repair] in faults {
         fail(&mut postgres);
         assert_unavailable(&cluster, &mut kept);
@@ -206,19 +222,24 @@ fn while_postgres_fails_logins_are_unavailable_and_devices_stay() {
 fn decisions_of_an_http_service_reach_connections_sessions_and_wills() {
     let service = HttpTarget::start([127, 0, 0, 1].into());
     service.respond_with(|_| Some(204));
+
     let more = format!("[auth]\nauthenticators = [\"http\", \"users\"]\n[auth.http]\nurl = \"{}\"\n", service.url());
     let mut cluster = Cluster::start(Options { more, ..Options::beside_others() });
     leave_offline(&cluster, "forgotten");
     restart_third_node(&mut cluster);
+
     let mut watcher = subscribed(&cluster, 0, &device("kept-watcher"), "wills/#", 1);
     let mut online = subscribed(&cluster, 1, &with_will("online", 0), "cmd", 1);
+
     for id in ["delayed", "kept"] {
         leave_offline(&cluster, id);
     }
+
     for status in [404, 429] {
         service.respond_with(move |_| Some(status));
         assert!(refresh(&cluster, &[]).unwrap_err().contains("503"));
     }
+
     service.respond_with(|_| Some(503));
     assert_unavailable(&cluster, &mut online);
 
@@ -232,10 +253,12 @@ fn decisions_of_an_http_service_reach_connections_sessions_and_wills() {
             401
         })
     });
+
     let summary = refreshed(&cluster, &[]);
     assert!(summary.contains("0 changed, 2 revoked, 2 unchanged, 1 deferred"), "{summary}");
     assert_closed(&mut online, 0x87, WITHIN);
     assert_eq!(["online", "delayed", "kept"].map(|id| is_suspended(&cluster, id)), [true, true, false]);
+
     service.respond_with(|_| Some(204));
     assert!(!is_suspended(&cluster, "forgotten"), "its next login decides on its messages");
     assert_only_last_will(&cluster, &mut watcher, &["forgotten"]);

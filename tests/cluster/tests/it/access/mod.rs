@@ -78,16 +78,20 @@ fn a_policy_changed_on_one_node_stops_a_subscription_on_another(cluster: &Cluste
                 return Err(format!("n{}: {explained}", place + 1));
             }
         }
+
         Ok(())
     });
+
     // Changed for a state that is no more.
     let admin = basic(ADMIN.0, ADMIN.1);
     let path = "policies/no-home";
     let allow = json!({"effect": "allow", "actions": ["sub"], "resources": ["home/#"]});
     let changed = call_as(cluster, (1, &admin), "PUT", path, &[("If-Match", &tag)], &allow);
     assert_eq!(changed.status, 200, "{}", changed.text());
+
     let late = call_as(cluster, (2, &admin), "DELETE", path, &[("If-Match", &tag)], &Value::Null);
     assert_eq!((late.status, json_of(&late)["code"].as_str()), (412, Some("precondition_failed")));
+
     deadline::until("it is allowed again", SOON, || reader.subscribe("home/1"));
 }
 
@@ -100,26 +104,32 @@ fn a_block_rule_made_on_one_node_closes_clients_of_another_until_it_expires() {
     let mut new = cluster.connect_as(2, &bad);
     let mut old = cluster.connect_as(2, &bad_3);
     let mut good = cluster.connect(2, "good");
+
     let rule = json!({"kind": "client_id", "include": "bad*", "expires_in_s": BLOCKED_S});
     let operator = basic(OPERATOR.0, OPERATOR.1);
     let made = call_as(&cluster, (0, &operator), "PUT", "block-rules/bad", &[], &rule);
     assert_eq!(made.status, 201, "{}", made.text());
     assert_closed(&mut new, NOT_AUTHORIZED, SOON);
     assert_closed(&mut old, NOT_AUTHORIZED, SOON);
+
     let mut reasons = Vec::new();
     while reasons.len() < 2 {
         let (_, event) = next_event(&mut events, SOON).expect("an event");
         reasons.push((text(&event, "clientid").to_owned(), text(&event, "reason").to_owned()));
     }
+
     reasons.sort();
     let told = |id: &str| (id.to_owned(), "not_authorized".to_owned());
     assert_eq!(reasons, [told("bad-3"), told("bad-5")]);
+
     good.ping().unwrap();
     assert_eq!(refused(&cluster, 2, &bad), Refused::Code(BANNED));
     assert_eq!(refused(&cluster, 2, &bad_3), Refused::Code(5));
+
     deadline::until("the rule has expired", Duration::from_secs(BLOCKED_S) + SOON, || {
         Connection::connect(cluster.nodes[2].addresses.mqtt, &bad).map(|_| ()).map_err(|refused| format!("{refused:?}"))
     });
+
     let gone = call_as(&cluster, (1, &operator), "GET", "block-rules/bad", &[], &Value::Null);
     assert_eq!((gone.status, json_of(&gone)["code"].as_str()), (404, Some("unknown_block_rule")));
 }
@@ -129,17 +139,20 @@ fn a_deleted_user_is_closed_and_every_change_is_recorded(cluster: &Cluster) {
     let made = call(cluster, (1, ADMIN), "PUT", "users/temp", &user);
     assert_eq!(made.status, 201, "{}", made.text());
     assert_eq!(json_of(&made), json!({"username": "temp", "role": "client", "scram": false}));
+
     let connect = account_connect(("temp", "a password"), Version::V5, "of-temp");
     let mut connection = deadline::until("the user is known everywhere", SOON, || {
         let to = cluster.nodes[2].addresses.mqtt;
         Connection::connect(to, &connect).map(|(connection, _)| connection).map_err(|refused| format!("{refused:?}"))
     });
+
     // It may change its own password, and nothing else.
     let own = basic("temp", "a password");
     let other = json!({"password": "another"});
     assert_eq!(call_as(cluster, (2, &own), "PUT", "users/user0/password", &[], &other).status, 403);
     assert_eq!(call_as(cluster, (2, &own), "GET", "users", &[], &Value::Null).status, 403);
     assert_eq!(call_as(cluster, (2, &own), "PUT", "users/temp/password", &[], &other).status, 204);
+
     connection.ping().unwrap();
 
     assert_eq!(call(cluster, (0, ADMIN), "DELETE", "users/temp", &Value::Null).status, 204);
@@ -156,13 +169,16 @@ fn a_deleted_user_is_closed_and_every_change_is_recorded(cluster: &Cluster) {
         let listed = call_as(cluster, (2, &bearer), "GET", "users", &[], &Value::Null);
         if listed.status == 200 { Ok(listed) } else { Err(listed.text()) }
     });
+
     let names: Vec<Value> =
         json_of(&listed)["users"].as_array().unwrap().iter().map(|u| u["username"].clone()).collect();
     assert_eq!(names, ["admin0", "nobody", "operator0", "user0"]);
     assert!(!listed.text().contains("argon2"), "{}", listed.text());
     assert_eq!(call_as(cluster, (2, &bearer), "PUT", "users/x", &[], &user).status, 403);
+
     let token = format!("tokens/{}", issued["id"].as_str().unwrap());
     assert_eq!(call(cluster, (2, ADMIN), "DELETE", &token, &Value::Null).status, 204);
+
     deadline::until("the token counts no more", SOON, || {
         match call_as(cluster, (1, &bearer), "GET", "users", &[], &Value::Null).status {
             401 => Ok(()),
@@ -174,12 +190,14 @@ fn a_deleted_user_is_closed_and_every_change_is_recorded(cluster: &Cluster) {
         let audit = json_of(&call(cluster, (1, ADMIN), "GET", "audit?limit=3", &Value::Null));
         if audit["audit"][0]["action"] == "delete_token" { Ok(audit) } else { Err(audit.to_string()) }
     });
+
     let lines: Vec<(&str, &str, &str, &str)> = audit["audit"]
         .as_array()
         .unwrap()
         .iter()
         .map(|one| (text(one, "by"), text(one, "node"), text(one, "action"), text(one, "source")))
         .collect();
+
     let here = "127.0.0.1";
     assert_eq!(
         lines,
@@ -189,6 +207,7 @@ fn a_deleted_user_is_closed_and_every_change_is_recorded(cluster: &Cluster) {
             ("admin0", "n1", "delete_user", here)
         ]
     );
+
     let older = json_of(&call(cluster, (1, ADMIN), "GET", &format!("audit?before={}", audit["next"]), &Value::Null));
     let actions: Vec<&str> = older["audit"].as_array().unwrap().iter().map(|one| text(one, "action")).collect();
     assert_eq!((actions, text(&older["audit"][0], "by")), (vec!["set_user_password", "put_user"], "temp"));

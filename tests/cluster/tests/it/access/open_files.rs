@@ -19,6 +19,7 @@ fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
     cluster.nodes[0].kill();
     cluster.nodes[0].limit_open_files(640);
     cluster.start_all();
+
     let mqtt = cluster.nodes[0].addresses.mqtt;
     let http = cluster.nodes[0].addresses.http;
     let capacity = total(&cluster, 0, "rollcall_connections_capacity", "") as usize;
@@ -26,10 +27,12 @@ fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
     let mut subscriber = cluster.connect_as(1, &backend);
     subscriber.subscribe_at("t", 1).unwrap();
     subscriber.disconnect().unwrap();
+
     let mut publisher = cluster.connect(1, "publisher");
     for id in 1..=1000 {
         publisher.send_publish("t", b"", 1, id).unwrap();
     }
+
     let mut devices: Vec<_> = (0..capacity).map(|number| cluster.connect(0, &format!("d{number}"))).collect();
     let _idle: Vec<_> = (0..300).map(|_| TcpStream::connect(mqtt).unwrap()).collect();
 
@@ -49,9 +52,11 @@ fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
         let mut response = [0; 1024];
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.write_all(b"GET /healthz HTTP/1.1\r\nHost: n1\r\n\r\n").unwrap();
+
         let length = socket.read(&mut response).unwrap();
         let response = String::from_utf8_lossy(&response[..length]);
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+
         (!response.contains("connection: close")).then_some(socket)
     };
     let _silent: Vec<_> = (0..40).map(|_| TcpStream::connect(cluster.nodes[0].addresses.admin).unwrap()).collect();

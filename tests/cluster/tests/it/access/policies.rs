@@ -19,6 +19,7 @@ fn mosquitto_variables_are_rejected_and_an_administrator_needs_no_policy_to_quer
         let path = format!("policies/{}", policy["name"].as_str().unwrap());
         assert_eq!(manage("DELETE", &path, &Value::Null).status, 204);
     }
+
     let becomes = |status: u16, (name, password), method, target| {
         deadline::until(target, super::SOON, || {
             let response = cluster.request(0, method, target, &[("Authorization", &basic(name, password))])?;
@@ -26,8 +27,10 @@ fn mosquitto_variables_are_rejected_and_an_administrator_needs_no_policy_to_quer
         });
     };
     becomes(403, USER, "GET", "/client-id/car/status");
+
     let (code, printed) = outcome(cli(&cluster, (0, ADMIN), &["status", "car"]).output());
     assert!(code == Some(0) && printed.contains("offline"), "{printed}");
+
     becomes(200, ADMIN, "GET", "/clients");
     assert_eq!(EventStream::open(cluster.nodes[0].addresses.http, "", None).err(), None);
 

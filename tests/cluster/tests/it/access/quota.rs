@@ -29,7 +29,9 @@ fn assert_limited(send: impl Fn(usize) -> Response) {
             }
         }
     }
+
     let seconds = began.elapsed().as_secs_f64();
+
     // What one second may hold above the limit, and the second that began before the first query.
     let most = f64::from(LIMIT) * 1.1 * (seconds + 1.0);
     assert!(f64::from(admitted) <= most, "{admitted} admitted in {seconds:.1} s, at most {most:.0}");

@@ -78,6 +78,7 @@ fn ask(nodes: &[SocketAddr], at: &AtomicUsize, over: &AtomicBool, log: &Log) {
             Ok(429 | 503) | Err(_) => {}
             Ok(other) => panic!("status {other}"),
         }
+
         pass(PAUSE);
     }
 }
@@ -93,13 +94,16 @@ fn the_quota_follows_demand_and_holds_through_a_crash_and_a_network_partition() 
     if !has_namespaces("the quota follows the demand") {
         return;
     }
+
     let options =
         Options { messages_per_second: LIMIT, lease_ms: 3_000, ..Options::alone("measures rates against the quota") };
     let mut cluster = Cluster::in_namespaces(options);
+
     // A lease and its margin, until nobody else can use what a silent node had; and the election of a new leader.
     let after_a_lease = cluster.offline_within() + SETTLED_WITHIN;
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.http).collect();
     let log = Log::default();
+
     let at = AtomicUsize::new(0);
     let over = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -133,6 +137,7 @@ fn the_quota_follows_demand_and_holds_through_a_crash_and_a_network_partition() 
         let rate = log.rate();
         assert!(rate < f64::EPSILON, "{rate:.0} a second at a node without a lease");
     });
+
     let most = log.most_in_a_second();
     let allowed = (LIMIT + LIMIT * BURST_PERCENT / 100) as usize;
     println!("{most} in the fullest second, of {allowed}");

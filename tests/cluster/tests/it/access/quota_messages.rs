@@ -42,6 +42,7 @@ fn publish(to: SocketAddr, version: Version, client_id: &str) -> Vec<Answered> {
         let code = connection.publish_acknowledged("quota/1", b"p", false).unwrap();
         answered.push(Answered { sent, came: Instant::now(), code });
     }
+
     answered.retain(|one| one.sent - began >= SETTLED_WITHIN);
     answered
 }
@@ -80,13 +81,16 @@ fn the_message_rate_limit_is_enforced_and_signalled_per_mqtt_version() {
             .collect();
         publishing.into_iter().map(|one| one.join().unwrap()).collect()
     });
+
     for (place, answered) in of_nodes.iter().enumerate() {
         println!("node {place}: {:.0} a second", rate(answered));
         let refused = answered.iter().filter(|one| !one.is_taken());
         assert!(refused.clone().count() > 0 && refused.clone().all(|one| one.code == QUOTA_EXCEEDED), "node {place}");
     }
+
     let all = of_nodes.concat();
     assert!(rate(&all) >= ADMITTED_MIN, "{:.0} a second", rate(&all));
+
     let fullest = most_in_a_second(all);
     println!("{fullest} in the fullest second, of {most}");
     assert!(fullest <= most, "{fullest} in one second, {most} allowed");

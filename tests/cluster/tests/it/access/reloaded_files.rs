@@ -25,6 +25,7 @@ fn unusable_files_raise_an_alarm_until_they_are_corrected() {
         free_address(),
         files.tls_table("server")
     );
+
     let cluster = Cluster::start(Options { listeners: format!("mqtts = '{mqtts}'\n"), ..one_node(settings) });
     let await_alarms = |count: usize| {
         deadline::until("the alarms follow the files", ALARM_TIMEOUT, || {

@@ -39,6 +39,7 @@ impl Socket {
     /// Sends the request, and reads up to the expected bytes.
     fn exchange(mut self, request: &[u8], expected: &[u8]) -> Socket {
         self.0.write_all(request).unwrap();
+
         let mut received = Vec::<u8>::new();
         let mut byte = [0_u8];
         while !received.ends_with(expected) {
@@ -46,6 +47,7 @@ impl Socket {
             assert!(read.is_ok(), "{read:?} after {:?}", String::from_utf8_lossy(&received));
             received.push(byte[0]);
         }
+
         self
     }
 
@@ -62,9 +64,11 @@ fn certificates_and_lists() -> Files {
         files.issue(name, &format!("{EC_KEY} -set_serial 0x{} {options}", serial(number)))
     };
     issue("old", 0, &format!("{SIGNED} -x509v1")).or_else(|_| issue("old", 0, SIGNED)).unwrap();
+
     for (name, number) in [("lost", 99_999), ("kept", 100_000)] {
         issue(name, number, &format!("{SIGNED} {FOR_LOCALHOST}")).unwrap();
     }
+
     for (ca, number, device) in [("closed", 50_000, "orphan"), ("factory", 200_000, "product")] {
         issue(ca, number, &format!("{SIGNED} -addext basicConstraints=CA:true")).unwrap();
         // The root's list has this serial too.
@@ -72,6 +76,7 @@ fn certificates_and_lists() -> Files {
         let chain = [device, ca].map(|name| files.identity(name).certificate).concat();
         fs::write(files.path(&format!("{device}.pem")), chain).unwrap();
     }
+
     write_list(&files, "empty.crl", "ca", 2020, 0..0);
     write_list(&files, "large.crl", "ca", 2021, 0..100_000);
     write_list(&files, "factory.crl", "factory", 2021, 1..2);
@@ -89,6 +94,7 @@ fn start(files: &Files, authenticator: &str, options: Options) -> (Cluster, Vec<
         }
         ports.push(Ports { tls, wss, https });
     });
+
     (cluster, ports)
 }
 
@@ -122,12 +128,15 @@ fn revoke_beside_passwords_and_back_up(files: &Files) {
     let resuming = config();
     let hello = user_connect(Version::V311, "resumed").bytes();
     Socket::open(ports[2].tls, &resuming).exchange(&hello, ACCEPTED).exchange(b"\xe0\x00", b"").assert_closed();
+
     let resumed = Socket::open(ports[2].tls, &resuming).exchange(&hello, ACCEPTED);
     assert_eq!(resumed.0.conn.handshake_kind(), Some(HandshakeKind::Resumed));
+
     let packet = user_connect(Version::V311, "wss").bytes();
     let frame = [&[0x82, 0x80 | u8::try_from(packet.len()).unwrap(), 0, 0, 0, 0][..], &packet[..]].concat();
     let wss =
         Socket::open(ports[2].wss, &config()).exchange(UPGRADE.as_bytes(), b"\r\n\r\n").exchange(&frame, ACCEPTED);
+
     let [query, events] = [http::status_target("a"), "/presence/events?client_id=a".to_owned()].map(|target| {
         format!("GET {target} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {}\r\n\r\n", http::basic(USER.0, USER.1))
     });
@@ -140,25 +149,32 @@ fn revoke_beside_passwords_and_back_up(files: &Files) {
     revoked.iter_mut().for_each(|connection| connection.ping().unwrap());
 
     assert!(set("large.crl").unwrap().contains("100000"));
+
     for connection in revoked.iter_mut().chain([&mut quic]) {
         assert_closed(connection, NOT_AUTHORIZED, SOON);
     }
     resumed.assert_closed();
+
     // The first byte of a close frame.
     wss.exchange(b"", b"\x88");
+
     // A stream ends, with an empty chunk, in place of its next event.
     let _watched = cluster.connect(0, "a");
     stream.exchange(b"", b"\r\n0\r\n\r\n");
     idle.exchange(query.as_bytes(), b"HTTP/1.1 401").assert_closed();
+
     let again = Socket::open(ports[2].tls, &resuming).exchange(&hello, REJECTED);
     assert_eq!(again.0.conn.handshake_kind(), Some(HandshakeKind::Resumed));
     assert_eq!(connect(0, "orphan").err(), Some(Refused::Code(BAD_CREDENTIALS)));
+
     await_refusal(&cluster, "the certificate is revoked");
     assert!(set("empty.crl").unwrap_err().contains("a newer list"));
+
     deadline::until("the stale list raises an alarm", SOON, || {
         let (Ok(listed) | Err(listed)) = run(&cluster, files, "alarms");
         if listed.contains("revocation_list_stale") { Ok(()) } else { Err(listed) }
     });
+
     // A node that had lost its lease would have closed these too.
     kept.iter_mut().for_each(|connection| connection.ping().unwrap());
     run(&cluster, files, "backup --output lists.backup").unwrap();
@@ -182,13 +198,16 @@ fn restore_for_certificate_logins(files: &Files) {
     let (mut cluster, ports) = start(files, "x509", options);
     run(&cluster, files, "restore lists.backup").unwrap();
     cluster.wait_ready();
+
     let lists = |arguments: &str| run(&cluster, files, &format!("revocation-lists {arguments}"));
     let log_in = |name: &str| files.log_in(ports[0].tls, name, Some(&files.identity(name)));
     let mut product = log_in("product").unwrap();
+
     for name in ["lost", "old", "orphan"] {
         assert_eq!(log_in(name).err(), Some(Refused::Code(BAD_CREDENTIALS)), "{name}");
     }
     assert!(lists("set empty.crl").unwrap_err().contains("a newer list"));
+
     let listed: Value = serde_json::from_str(&lists("list --json").unwrap()).unwrap();
     let id = listed["revocation_lists"][0]["id"].as_str().unwrap();
     assert!(lists(&format!("show {id}")).unwrap().contains("100000"));
@@ -241,11 +260,13 @@ fn a_list_of_a_new_key_and_the_withdrawal_of_a_ca_close_open_connections() {
         let attempt = || files.log_in(address, name, Some(&files.identity(name))).map_err(|no| format!("{no:?}"));
         deadline::until("the CA is trusted", SOON, attempt)
     };
+
     let change = |method: &str, path: &str, body: Value| {
         let response = call(&cluster, (0, ADMIN), method, path, &body);
         assert!(response.status < 300, "{}", response.text());
         response.text()
     };
+
     let register = |name: &str| {
         let certificate = files.read(&format!("{name}.pem"));
         let created = change("POST", "certificate-authorities", json!({"certificate": certificate}));

@@ -25,13 +25,16 @@ fn publish(connection: &mut Connection, last: &mut u16, lasts: Duration) -> u32 
             under_way += 1;
             continue;
         }
+
         match connection.next(Duration::from_secs(5)) {
             Arrival::Packet(packet) => assert!(packet.acknowledgement().is_some(), "{packet:?}"),
             other => panic!("{acknowledged} acknowledged, then {other:?}"),
         }
+
         under_way -= 1;
         acknowledged += 1;
     }
+
     acknowledged
 }
 
@@ -43,12 +46,14 @@ fn a_throttled_mqtt_3_publisher_reaches_the_cluster_quota_and_is_counted_once() 
     let mut publisher = cluster.connect_as(0, &user_connect(Version::V311, "publisher"));
     let mut last = 0;
     let before = publish(&mut publisher, &mut last, SETTLED_WITHIN);
+
     let began = Instant::now();
     let acknowledged = publish(&mut publisher, &mut last, MEASURED_FOR);
     let rate = f64::from(acknowledged) / began.elapsed().as_secs_f64();
     println!("{rate:.0} a second, of {LIMIT}");
     assert!(rate >= f64::from(LIMIT) * REACHED_MIN, "{rate:.0} a second");
     assert!(rate <= f64::from(LIMIT) * 1.1, "{rate:.0} a second");
+
     let received = metrics::samples(cluster.nodes[0].addresses.admin, "rollcall_messages_received_total").unwrap();
     let at_qos_1 = received.iter().find(|sample| sample.labels.contains("qos=\"1\"")).map(|sample| sample.value);
     assert_eq!(at_qos_1, Some(f64::from(before + acknowledged)), "however often it had to wait");

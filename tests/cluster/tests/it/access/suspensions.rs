@@ -20,6 +20,7 @@ pub(crate) fn await_suspended(cluster: &Cluster, client: &str, filters: &[&str])
         let suspended = all.iter().filter(|one| one["suspended"].is_string()).map(|one| &one["filter"]);
         if suspended.eq(filters) { Ok(()) } else { Err(listed.to_string()) }
     });
+
     // Routes propagate in order, and a new subscription is confirmed once all nodes know its route.
     for (method, body) in [("PUT", json!({"qos": 1})), ("DELETE", Value::Null)] {
         deadline::until("the routes have propagated", WITHIN, || {
@@ -73,10 +74,12 @@ fn denied_subscriptions_deliver_nothing_and_resume_when_the_policy_is_undone() {
     cluster.nodes[2].ended(WITHIN);
     cluster.nodes[2].start();
     cluster.wait_node_ready(2);
+
     let mut moving = resume(&cluster, 1, &device("car-moving"));
     publish(&cluster, 2, "cmd", 1, 0..2);
     publish(&cluster, 2, "jobs", 1, 0..6);
     assert_gets(&mut worker, 0..6);
+
     let findings = |id| {
         parsed(&call(&cluster, (0, ADMIN), "GET", &format!("clients/{id}/details"), &Value::Null))["findings"].take()
     };
@@ -129,6 +132,7 @@ fn invalid_changes_are_rejected_whole(cluster: &Cluster) {
     ] {
         assert_eq!(call(cluster, (0, ADMIN), "POST", "policy-changes", &change).status, status, "{change}");
     }
+
     assert_eq!(call(cluster, (0, ADMIN), "DELETE", "policies/slip?dry_run=true", &Value::Null).status, 422);
     assert_eq!(policies(cluster, &["list"]), before);
 }

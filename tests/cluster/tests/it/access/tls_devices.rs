@@ -26,7 +26,9 @@ impl Files {
         for name in ["ca", "stranger"] {
             files.issue(name, &format!("{EC_KEY} -addext basicConstraints=CA:true")).unwrap();
         }
+
         files.issue("server", &format!("{EC_KEY} {SIGNED} {FOR_LOCALHOST}")).unwrap();
+
         // Before OpenSSL 3.2, the flag is unknown and version 1 is the default.
         let issue = |flag: &str| files.issue("meter", &format!("{EC_KEY} {SIGNED} {flag}"));
         issue("-x509v1").or_else(|_| issue("")).unwrap();
@@ -126,6 +128,7 @@ fn assert_list_counts_and_closes(cluster: &Cluster, files: &Files, proxy: Socket
         let tried = deadline::until("format 9 is adopted", SOON, || set("ca.crl --dry-run"));
         assert_eq!(tried.contains(r#": 1 ("meter")"#), is_counted, "{tried}");
     }
+
     set("ca.crl").unwrap();
     assert_closed(&mut connection, NOT_AUTHORIZED, SOON);
 }
@@ -139,6 +142,7 @@ fn assert_revocation_applies(cluster: &Cluster, files: &Files, to: SocketAddr) {
         response
     };
     change("POST", "certificate-authorities", json!({"certificate": files.read("ca.pem")}));
+
     let registered = json_of(&change("POST", "certificates", json!({"certificate": meter.certificate})));
     change("PUT", &format!("certificates/{}", text(&registered, "id")), json!({"state": "REVOKED"}));
     assert_closed(&mut connection, NOT_AUTHORIZED, SOON);
@@ -152,11 +156,14 @@ fn an_mbed_tls_device_with_a_version_1_certificate_gets_small_records() {
     if !tools::available("the Mbed TLS device", "openssl, a C compiler and libmbedtls-dev", is_installed) {
         return;
     }
+
     let files = Files::new();
     assert!(files.run("openssl", "x509 -in meter.pem -text").unwrap().contains("Version: 1"));
+
     files.issue("rsa", &format!("-newkey rsa:2048 {SIGNED} {FOR_LOCALHOST}")).unwrap();
     fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/clients/mbedtls.c"), files.path("device.c")).unwrap();
     files.run("cc", "-Wall -Wextra -Werror device.c -o device -lmbedtls -lmbedx509 -lmbedcrypto").unwrap();
+
     let mqtts = free_address();
     let tables = ["server", "rsa"].map(|name| files.tls_table(name)).concat();
     let cluster = start_node(format!("mqtts = '{mqtts}'\ntls_record_bytes_max = 2000\n"), &tables);
@@ -194,6 +201,7 @@ fn a_device_logs_in_by_the_name_that_haproxy_verified_only_if_that_is_enabled() 
     if !tools::available("logins behind HAProxy", "openssl and haproxy", is_installed) {
         return;
     }
+
     let files = Files::new();
     files.issue(FORBIDDEN_USER.0, &format!("{EC_KEY} {SIGNED}")).unwrap();
     for is_enabled in [true, false] {
@@ -204,6 +212,7 @@ fn a_device_logs_in_by_the_name_that_haproxy_verified_only_if_that_is_enabled() 
              proxy_certificate_name = {is_enabled}\n"
         );
         let cluster = start_node(listeners, &files.tls_table("server"));
+
         // This proxy also forwards clients that fail verification, with their names.
         let config = format!(
             "global\n maxconn 50\ndefaults\n timeout connect 20s\n timeout client 20s\n timeout server 20s\n\
@@ -212,6 +221,7 @@ fn a_device_logs_in_by_the_name_that_haproxy_verified_only_if_that_is_enabled() 
              server node {} send-proxy-v2-ssl-cn check\n",
             cluster.nodes[0].addresses.mqtt
         );
+
         fs::write(files.path("haproxy.cfg"), config).unwrap();
         let _haproxy = start(Command::new("haproxy").args(["-db", "-f", "haproxy.cfg"]).current_dir(files.0.path()));
         deadline::until("HAProxy listens", SOON, || TcpStream::connect(proxy).map_err(|error| error.to_string()));
@@ -219,12 +229,15 @@ fn a_device_logs_in_by_the_name_that_haproxy_verified_only_if_that_is_enabled() 
 
         let rejection = |to: SocketAddr, name: &str| files.log_in(to, name, Some(&files.identity(name))).err();
         assert_eq!(rejection(mqtts, "meter"), None, "this listener needs no header");
+
         let anonymous = files.log_in(proxy, "anonymous", None).err();
         assert!(matches!(anonymous, Some(Refused::Code(_))), "{anonymous:?}");
+
         if is_enabled {
             assert_eq!(rejection(proxy, "meter"), None);
             assert_eq!(rejection(proxy, FORBIDDEN_USER.0), Some(Refused::Code(NOT_AUTHORIZED)));
             assert_revocation_applies(&cluster, &files, proxy);
+
             files.issue("meter", &format!("{EC_KEY} {SIGNED} {FOR_LOCALHOST} -set_serial 0x{}", serial(1))).unwrap();
             let replacement = json!({"certificate": files.read("meter.pem")});
             assert!(call(&cluster, (0, ADMIN), "POST", "certificates", &replacement).status < 300);
@@ -233,6 +246,7 @@ fn a_device_logs_in_by_the_name_that_haproxy_verified_only_if_that_is_enabled() 
             assert_eq!(rejection(proxy, "meter"), anonymous);
         }
         assert_eq!(rejection(proxy, "stranger"), anonymous);
+
         let listed = await_refusal(&cluster, "stranger");
         assert!(!listed.contains("PROXY") && !listed.contains("handshake"), "a health check is listed: {listed}");
     }

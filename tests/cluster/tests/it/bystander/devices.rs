@@ -43,10 +43,12 @@ impl Devices {
                 connection.send(&connect.will(&format!("status/{id}"), "offline", 1, false).bytes()).unwrap();
                 connections.push((id, connection));
             }
+
             for (id, connection) in &mut connections[first..] {
                 assert_eq!(receive(connection, kind::CONNACK).body[1], 0, "the CONNACK of {id}");
             }
         }
+
         Devices { profile, connections }
     }
 
@@ -56,6 +58,7 @@ impl Devices {
                 let filter = format!("devices/{id}/{}", self.profile.level);
                 connection.send(&subscribe(Version::V5, 1, &[(&filter, 1)])).unwrap();
             }
+
             for (id, connection) in wave {
                 assert_eq!(receive(connection, kind::SUBACK).body.last(), Some(&1), "the SUBACK of {id}");
             }
@@ -68,6 +71,7 @@ impl Devices {
             for ((id, _), packet_id) in window.iter().zip(1..) {
                 backend.send_publish(&format!("devices/{id}/cmd"), &PAYLOAD, 1, packet_id).unwrap();
             }
+
             for (id, connection) in window {
                 assert!(matches!(receive(backend, kind::PUBACK).acknowledgement(), Some((_, 0))));
                 assert_hears(connection, &format!("devices/{id}/cmd"), &PAYLOAD, TIMEOUT);

@@ -49,10 +49,13 @@ impl Meter {
         let network = cluster.network.as_ref().unwrap();
         let switch = network.switch();
         let address = network.peer_address(watched).to_string();
+
         // Only a promiscuous bridge shows the packets that it forwards.
         tools::run("ip", &["-n", &switch, "link", "set", "peers", "promisc", "on"]).unwrap();
+
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &switch, "python3", "-c", include_str!("meter.py"), MARK, &address]);
+
         let mut process = Process(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
         let replies = BufReader::new(process.0.stdout.take().unwrap()).lines();
         Meter { process, replies, started: Instant::now() }

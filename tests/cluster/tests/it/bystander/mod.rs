@@ -43,8 +43,10 @@ fn a_bystander_does_no_work_for_other_nodes_clients_and_delays_none() {
     if !tools::available("the bystander count", "root, `ip netns` and python3", has_tools) {
         return;
     }
+
     let devices = size("ROLLCALL_DEVICES").unwrap_or(30);
     assert!(open_files::raised() > devices + 2 * ADDED_CONNECTIONS, "raise the limit of open files with ulimit -n");
+
     let nodes = size("ROLLCALL_NODES");
     let partitions = size("ROLLCALL_PARTITIONS").unwrap_or(1);
     let cluster = Cluster::in_namespaces(Options {
@@ -54,9 +56,12 @@ fn a_bystander_does_no_work_for_other_nodes_clients_and_delays_none() {
         messages_per_second: 0,
         ..Options::alone("measures reply times")
     });
+
     let bystander = find_bystander(&cluster);
     assert!(bystander.is_some() || nodes.is_some(), "the default cluster has no bystander");
+
     let hosts: Vec<usize> = (0..cluster.nodes.len()).filter(|node| Some(*node) != bystander).collect();
+
     // These stay connected, so that the costs which a fleet pays only once are not counted.
     let mut residents = Vec::new();
     for (index, profile) in PROFILES.into_iter().enumerate() {
@@ -64,8 +69,10 @@ fn a_bystander_does_no_work_for_other_nodes_clients_and_delays_none() {
         residents.push(Devices::connect(&cluster, &hosts, &format!("steady{index}"), count, profile));
         residents[index].subscribe();
     }
+
     // On a busy machine, the logins above can stall a node for long enough to start a relay.
     cluster.wait_direct_links();
+
     let mut scenario = Scenario {
         meter: Meter::start(&cluster, bystander.unwrap_or(0)),
         backend: cluster.connect(hosts[0], "backend"),
@@ -73,6 +80,7 @@ fn a_bystander_does_no_work_for_other_nodes_clients_and_delays_none() {
         cluster: &cluster,
         hosts,
     };
+
     scenario.count_devices(devices, bystander);
     if let Some(bystander) = bystander {
         scenario.assert_meter_detects_a_broadcast();
@@ -107,6 +115,7 @@ impl Scenario<'_> {
         let has_bystander = bystander.is_some();
         let relayed_calls = || total(cluster, bystander.unwrap_or(0), "rollcall_mesh_relayed_total", "through");
         let relayed_before = relayed_calls();
+
         let mut measured = Vec::new();
         for (index, profile) in PROFILES.into_iter().enumerate() {
             let work = || {
@@ -118,22 +127,26 @@ impl Scenario<'_> {
             };
             measured.push((profile, self.meter.measure(work, self.period / 8)));
         }
+
         // Last, so that an id which reaches the bystander late is counted too.
         let idle = self.idle();
         let count = count as f64;
         println!("{} nodes, idle mesh: {:.0} bytes/s", self.cluster.nodes.len(), idle.mesh_bytes / idle.seconds);
+
         for (profile, traffic) in measured {
             let session = if profile.is_persistent { "persistent" } else { "clean" };
             let cost = traffic.beyond(idle);
             let bytes = cost.mesh_bytes / count;
             let ids = cost.mesh_ids / count;
             println!("{session}, devices/ID/{}: {bytes:.0} mesh bytes and {ids:.1} ids per device", profile.level);
+
             if has_bystander {
                 let bytes = cost.watched_bytes / count;
                 let ids = traffic.watched_ids / count;
                 println!("  at the bystander: {bytes:.0} bytes and {ids:.2} ids");
             }
         }
+
         if has_bystander {
             let total = self.meter.total();
             let relayed = relayed_calls() - relayed_before;
@@ -160,13 +173,16 @@ impl Scenario<'_> {
             let are_all_prompt = (0..ATTEMPTS_MAX).any(|attempt| {
                 let running = self.time_replies(&format!("running{index}{attempt}"), profile);
                 self.cluster.nodes[bystander].pause();
+
                 let frozen = self.time_replies(&format!("frozen{index}{attempt}"), profile);
                 self.cluster.nodes[bystander].resume();
                 println!("{profile:?}: {REPLIES:?} took {running:.0?}, and {frozen:.0?} with a frozen bystander");
+
                 for (reply, name) in REPLIES.into_iter().enumerate() {
                     assert!(frozen[reply] < REPLY_MAX, "the frozen bystander delayed {name}");
                     was_prompt[reply] |= frozen[reply] < running[reply] + DELAY_MAX;
                 }
+
                 !was_prompt.contains(&false)
             });
             assert!(are_all_prompt, "the frozen bystander delayed a reply in every attempt");
@@ -180,6 +196,7 @@ impl Scenario<'_> {
         let ((), suback) = timed(|| device.subscribe());
         let ((), puback) = timed(|| device.receive_from(&mut self.backend));
         device.drop_sockets(cluster, hosts[0]);
+
         let (_, after_will) = timed(|| Devices::connect(cluster, &hosts[1..], prefix, 1, profile));
         [connack, suback, puback, after_will]
     }
@@ -197,6 +214,7 @@ impl Scenario<'_> {
             rate < IDLE_BYTES_PER_SECOND_MAX
         });
         assert!(is_flat, "idle mesh traffic grows with the number of connections");
+
         [few, added]
     }
 }

@@ -21,6 +21,7 @@ fn measure(cluster: &Cluster, node: usize, rounds: usize) -> [Duration; 2] {
     let id = format!("echo{node}");
     let mut device = cluster.connect(0, &id);
     device.subscribe_at(&format!("cmd/{id}/+"), 1).unwrap();
+
     let device = thread::spawn(move || {
         for _ in 0..2 * rounds {
             let call = next_message(&mut device, TIMEOUT);
@@ -28,8 +29,10 @@ fn measure(cluster: &Cluster, node: usize, rounds: usize) -> [Duration; 2] {
         }
         device
     });
+
     let mut backend = cluster.connect(node, "backend");
     backend.subscribe_at(&format!("cmd/{id}/+/reply"), 0).unwrap();
+
     let mut caller = Caller::connect(cluster, node);
     let call = request(&id, PATIENT, PAYLOAD);
     let mut calls = Vec::new();
@@ -49,6 +52,7 @@ fn measure(cluster: &Cluster, node: usize, rounds: usize) -> [Duration; 2] {
             exchanges.extend((packet.kind() == kind::PUBLISH).then(|| began.elapsed()));
         }
     }
+
     device.join().unwrap();
     [calls, exchanges].map(|mut times| *times.select_nth_unstable(rounds / 2).1)
 }

@@ -58,6 +58,7 @@ fn serve(device: usize, mut first: Option<Connection>, survivor: SocketAddr) -> 
         let calls = packets.iter().filter_map(|packet| packet.delivered(Version::V5));
         received.extend(calls.map(|call| String::from_utf8(call.payload).unwrap()));
     }
+
     loop {
         let mut connection = first.take().unwrap_or_else(|| {
             let mut connection = connect(device, survivor);
@@ -65,15 +66,18 @@ fn serve(device: usize, mut first: Option<Connection>, survivor: SocketAddr) -> 
             connection.send(&subscribe(connection.version(), 1, &[(filter.as_str(), 1)])).unwrap();
             connection
         });
+
         while let Arrival::Packet(packet) = connection.next(TIMEOUT) {
             let Some(call) = packet.delivered(connection.version()) else { continue };
             let payload = String::from_utf8(call.payload).unwrap();
+
             // Writes to the killed node fail.
             let _ = connection.answer(&packet);
             let _ = connection.publish(&format!("{}/reply", call.topic), format!("d{device}:{payload}").as_bytes());
             if payload == LAST {
                 return received;
             }
+
             received.push(payload);
         }
     }
@@ -84,6 +88,7 @@ fn a_killed_node_causes_no_wrong_reply_and_no_false_not_sent() {
     let calls = size("ROLLCALL_CALLS").unwrap_or(DEVICES_MIN * CALLS_PER_DEVICE);
     let devices = (calls / CALLS_PER_DEVICE).max(DEVICES_MIN);
     assert!(open_files::raised() > calls + 3 * devices, "the limit of open files is too low");
+
     let mut cluster = Cluster::start(Options::server_defaults());
     let victim = cluster.leader();
     let survivors = cluster.others(victim);
@@ -94,6 +99,7 @@ fn a_killed_node_causes_no_wrong_reply_and_no_false_not_sent() {
             connection.subscribe_at(&format!("cmd/d{device}/+"), 1).unwrap();
             connection
         });
+
         let killed = killed.clone();
         let survivor = cluster.nodes[survivors[device / 4 % 2]].addresses.mqtt;
         thread::spawn(move || {
@@ -101,6 +107,7 @@ fn a_killed_node_causes_no_wrong_reply_and_no_false_not_sent() {
             serve(device, first, survivor)
         })
     };
+
     let threads: Vec<_> = (0..devices).map(start_device).collect();
     cluster.assert_online(&ALL, "d0", true);
 
@@ -139,11 +146,13 @@ fn check(results: &[(usize, String)], received: &[Vec<String>], victim: usize) {
         let payload = number.to_string();
         let copies = received[device].iter().filter(|one| **one == payload).count();
         let is_answered = *summary == format!("200 answered d{device}:{payload}");
+
         let may_be_interrupted = match behaviour(device) {
             Behaviour::Mqtt3 | Behaviour::Mqtt5 => device % 3 == victim,
             Behaviour::Sleeps => false,
             Behaviour::Moves => true,
         };
+
         let is_correct = match summary.split(' ').nth(1) {
             Some("answered") => is_answered && copies == 1,
             Some("not_sent") => copies == 0,
@@ -151,11 +160,14 @@ fn check(results: &[(usize, String)], received: &[Vec<String>], victim: usize) {
             _ => copies <= 1 && *node == victim,
         };
         assert!(is_correct, "call {number} from node {node} arrived {copies} times at d{device}: {summary}");
+
         *tally.entry(if is_answered { "200 answered" } else { summary.as_str() }).or_default() += 1;
         arrivals += copies;
     }
+
     println!("{tally:#?}");
     assert_eq!(received.iter().map(Vec::len).sum::<usize>(), arrivals, "a call reached another device");
+
     for result in ["answered", "not_sent", "unknown"] {
         assert!(tally.keys().any(|summary| summary.contains(result)), "no call was {result}");
     }

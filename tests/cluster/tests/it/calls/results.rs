@@ -53,11 +53,14 @@ fn only_the_targets_reply_to_this_call_counts(cluster: &Cluster, node: usize, ve
 fn a_sleeping_device_is_called_after_its_suback(cluster: &Cluster, node: usize) {
     let id = format!("sleeper{node}");
     assert_eq!(Caller::start(cluster, node, &id, PATIENT, "").summary(), "409 not_sent offline");
+
     let waiting = Caller::start(cluster, node, &id, &format!("wait=true&{PATIENT}"), "");
     wait_for_pending(cluster, 1);
+
     let mut device = cluster.connect(0, &id);
     assert_eq!(Caller::start(cluster, node, &id, PATIENT, "").summary(), "409 not_sent not_subscribed");
     assert!(device.subscribe_at("cmd/+/+", 0).unwrap().is_empty());
+
     let topic = reply_topic(&mut device);
     device.publish(&topic, b"awake").unwrap();
     device.disconnect().unwrap();
@@ -91,6 +94,7 @@ fn a_waiting_call_accepts_the_reply_after_a_reboot(cluster: &Cluster) {
     let caller = Caller::start(cluster, 1, "reboots", &format!("wait=true&{PATIENT}"), "");
     let topic = reply_topic(&mut device);
     device.disconnect().unwrap();
+
     let mut other = cluster.connect(2, "other");
     let mut device = cluster.connect(2, "reboots");
     deadline::until("the reply is accepted", TIMEOUT, || {
@@ -105,6 +109,7 @@ fn a_waiting_call_accepts_the_reply_after_a_reboot(cluster: &Cluster) {
 fn a_call_that_the_device_cannot_complete_is_not_sent(cluster: &Cluster) {
     let small = user_connect(Version::V5, "small").with(&properties::interval(properties::PACKET_MAXIMUM, 200));
     let _devices = [subscribed(cluster, &small, 1), subscribed(cluster, &user_connect(Version::V311, "old"), 0)];
+
     for (id, options, reason) in
         [("small", PATIENT, "too_large"), ("old", "until=ack", "qos_0"), ("old", "reply_topic=r", "id_not_in_topic")]
     {
@@ -128,6 +133,7 @@ fn callers_that_disconnect_free_their_slots(cluster: &Cluster) {
 fn the_command_has_an_exit_code_for_each_result(cluster: &Cluster) {
     let run = || outcome(cli(cluster, (1, USER), &["call", "cli", "cmd/cli/:id", "--timeout-ms", "60000"]).output());
     assert_eq!(run().0, Some(3));
+
     for code in [0, 4, 5] {
         let mut device = subscribed(cluster, &user_connect(Version::V5, "cli"), 1);
         let device = std::thread::spawn(move || {
@@ -138,10 +144,13 @@ fn the_command_has_an_exit_code_for_each_result(cluster: &Cluster) {
                 4 => device.answer(&packet).unwrap(),
                 _ => {}
             }
+
             device.disconnect().unwrap();
         });
+
         let (exited, printed) = run();
         assert_eq!((exited, printed == "done\n"), (Some(code), code == 0), "{printed}");
+
         device.join().unwrap();
     }
 }
@@ -154,6 +163,7 @@ fn calls_have_distinct_results_on_any_node() {
         a_sleeping_device_is_called_after_its_suback(&cluster, node);
         only_the_targets_reply_to_this_call_counts(&cluster, node, version);
     }
+
     neither_a_free_window_nor_a_reconnect_sends_an_ended_call(&cluster);
     a_call_that_the_device_cannot_complete_is_not_sent(&cluster);
     a_waiting_call_accepts_the_reply_after_a_reboot(&cluster);

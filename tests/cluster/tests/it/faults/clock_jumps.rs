@@ -27,6 +27,7 @@ fn jump(cluster: &Cluster, file: &Path, offset_s: i64) {
     let wall_ms =
         || write(cluster, "POST", "tokens", json!({"role": "viewer", "expires_in_s": 2}))["created_at"].as_i64();
     let before = wall_ms().unwrap();
+
     std::fs::write(file.with_extension("new"), format!("{offset_s:+}")).unwrap();
     std::fs::rename(file.with_extension("new"), file).unwrap();
     deadline::until("the cluster notices the jump", WITHIN, || {
@@ -63,12 +64,14 @@ fn mutes_blocks_tokens_spooled_messages_and_the_history_ignore_jumps() {
         put("alert-mutes/m", json!({"fleet": "cars", "expires_in_s": expires_in_s}));
         put("block-rules/b", json!({"kind": "client_id", "include": "bad", "expires_in_s": expires_in_s}));
     };
+
     put("fleets/cars", json!({"client_ids": ["car"]}));
     put("alert-rules/down", json!({"fleet": "cars", "kind": "offline", "for_s": 1}));
     put("history/default", json!({"filters": ["in"]}));
     put("sinks/again", json!({"type": "republish", "topic": "out", "enabled": false}));
     put("rules/again", json!({"sql": "SELECT * FROM 'in'", "dialect": "rollcall", "sinks": ["again"]}));
     mute_and_block(600);
+
     let token = write(&cluster, "POST", "tokens", json!({"role": "viewer", "expires_in_s": 600}));
     let mut car = cluster.connect(0, "car");
     car.send(&Publish::new("in", "reading").at(1, 1).with(&interval(MESSAGE_EXPIRY, 600)).bytes(Version::V5)).unwrap();
@@ -77,16 +80,21 @@ fn mutes_blocks_tokens_spooled_messages_and_the_history_ignore_jumps() {
     jump(&cluster, &file, JUMP_S);
     car.subscribe("out").unwrap();
     put("sinks/again", json!({"type": "republish", "topic": "out"}));
+
     let remaining_s = properties::number(properties::of(&next_publish(&mut car, WITHIN)), MESSAGE_EXPIRY);
     assert!(remaining_s > Some(500), "{remaining_s:?}");
+
     car.disconnect().unwrap();
     await_alert(&cluster, "car", true);
+
     for path in ["block-rules/b", "alert-mutes/m"] {
         put(path, write(&cluster, "GET", path, Value::Null));
     }
+
     let bearer = format!("Bearer {}", token["token"].as_str().unwrap());
     let history = call_as(&cluster, (0, &bearer), "GET", "messages", &[], &Value::Null).text();
     assert!(history.contains("reading"), "{history}");
+
     let history_bytes = || total(&cluster, 0, "rollcall_history_bytes", "messages");
     assert!(history_bytes() > 0.0);
 

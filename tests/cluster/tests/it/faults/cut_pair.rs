@@ -46,6 +46,7 @@ impl Run {
     fn publish(&self, to: SocketAddr, last: u64) {
         let (mut connection, _) = Connection::connect(to, &user_connect(Version::V5, "publisher")).unwrap();
         let mut next = 1;
+
         let mut id = 0_u16;
         let mut waiting = std::collections::BTreeSet::new();
         let mut moved = Instant::now();
@@ -59,10 +60,12 @@ impl Run {
                         assert!(waiting.insert(id));
                     }
                 }
+
                 next += 1;
                 moved = Instant::now();
                 continue;
             }
+
             match connection.next(Duration::from_millis(10)) {
                 Arrival::Packet(packet) => {
                     connection.settle(&packet, &mut waiting);
@@ -89,10 +92,12 @@ impl Run {
                 Arrival::Packet(packet) => {
                     connection.answer(&packet).unwrap();
                     moved = Instant::now();
+
                     let Some(message) = packet.delivered(connection.version()) else { continue };
                     let stream = QOS.into_iter().find(|qos| topic(*qos) == message.topic).unwrap();
                     let number: u64 = std::str::from_utf8(&message.payload).unwrap().parse().unwrap();
                     heard[usize::from(stream)].push(number);
+
                     let through = heard.iter().map(|stream| stream.last().copied().unwrap_or(0)).min().unwrap();
                     self.reached[usize::from(qos)].store(through, SeqCst);
                 }
@@ -142,10 +147,12 @@ fn everything_works(cluster: &Cluster, near: usize, far: usize, round: usize) {
         let subscribing = Instant::now();
         let filter = format!("device/{round}/{number}");
         assert_eq!(device.subscribe_at(&filter, 1), Ok(Vec::new()));
+
         let took = subscribing.elapsed();
         assert!(took < USUAL, "a SUBACK took {took:?}");
         assert_eq!(publisher.publish_acknowledged(&filter, b"x", false), Ok(0), "it matches at once");
         assert_eq!(next_text(&mut device, WITHIN), "x");
+
         let alone = format!("first/p2p/device-{round}-{number}");
         assert_eq!(publisher.publish_acknowledged(&alone, b"for you", false), Ok(0));
         assert_eq!(next_text(&mut device, WITHIN), "for you");
@@ -170,8 +177,10 @@ fn two_disconnected_nodes_relay_through_the_third_until_their_link_heals() {
     if !has_namespaces("two nodes that do not reach each other") {
         return;
     }
+
     let cluster = Cluster::in_namespaces(Options { messages_per_second: 0, ..Options::default() });
     let network = cluster.network.as_ref().unwrap();
+
     // Once the publisher's node leads the cluster group, once the node in the middle does.
     for round in 0..2 {
         let leader = cluster.leader();
@@ -179,6 +188,7 @@ fn two_disconnected_nodes_relay_through_the_third_until_their_link_heals() {
             0 => (leader, (leader + 1) % 3, (leader + 2) % 3),
             _ => ((leader + 1) % 3, (leader + 2) % 3, leader),
         };
+
         let run = Run::default();
         let last = 3 * PER_STAGE;
         std::thread::scope(|scope| {
@@ -227,6 +237,7 @@ fn undeliverable_messages_are_not_acknowledged_after_the_relay_node_dies() {
     if !has_namespaces("a cut pair whose common node dies") {
         return;
     }
+
     let short_pause = Options { variables: &[("ROLLCALL_CLUSTER__PAUSE_MS", "1000")], ..Options::default() };
     let mut cluster = Cluster::in_namespaces(short_pause);
     let common = cluster.leader();
@@ -234,6 +245,7 @@ fn undeliverable_messages_are_not_acknowledged_after_the_relay_node_dies() {
     let far = (common + 2) % 3;
     let mut subscriber = cluster.connect(far, "subscriber");
     assert_eq!(subscriber.subscribe_at("t", 1), Ok(Vec::new()));
+
     let mut publisher = cluster.connect(near, "publisher");
     cluster.network.as_ref().unwrap().cut_pair(near, far);
     wait_relayed(&cluster, near, 1, NOTICED_WITHIN);
@@ -243,6 +255,7 @@ fn undeliverable_messages_are_not_acknowledged_after_the_relay_node_dies() {
     cluster.nodes[common].kill();
     publisher.send_publish("t", b"nowhere", 1, 700).unwrap();
     let killed = Instant::now();
+
     // Nobody has a majority: both sides close their clients after the pause, and acknowledge nothing before that.
     loop {
         match publisher.next(QUIET) {
@@ -253,10 +266,13 @@ fn undeliverable_messages_are_not_acknowledged_after_the_relay_node_dies() {
             Arrival::Closed(_) => break,
         }
     }
+
     cluster.network.as_ref().unwrap().heal_pair(near, far);
     cluster.start_all();
+
     let mut subscriber = cluster.connect(far, "subscriber");
     assert_eq!(subscriber.subscribe_at("t", 1), Ok(Vec::new()));
+
     let mut publisher = cluster.connect(near, "publisher");
     assert_eq!(publisher.publish_acknowledged("t", b"again", false), Ok(0));
     assert_eq!(next_text(&mut subscriber, WITHIN), "again");

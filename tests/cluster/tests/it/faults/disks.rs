@@ -33,6 +33,7 @@ impl Clients {
         let session = |version, role: &str| persistent(version, &format!("{name}-{role}"));
         let reader = session(Version::V311, "reader");
         let shared = format!("$share/workers/{name}/jobs");
+
         let will = format!("{name}/will");
         let with_will = user_connect(Version::V311, &format!("{name}-with-will")).will(&will, "gone", 1, true);
         subscribed(cluster, healthy[0], &session(Version::V5, "offline"), "load", 1).disconnect().unwrap();
@@ -148,6 +149,7 @@ fn a_single_node_serves_again_after_its_disk_has_hung() {
     if !has_disks("a single node whose disk hangs") {
         return;
     }
+
     let mut cluster = Cluster::on_disks(Options { nodes: 1, replicas: 1, ..Options::default() });
     let session = persistent(Version::V5, "device");
     let mut device = subscribed(&cluster, 0, &session, "t", 1);
@@ -157,6 +159,7 @@ fn a_single_node_serves_again_after_its_disk_has_hung() {
         let is_refusal = |packet: &Packet| packet.acknowledgement().is_some_and(|(_, code)| code >= 0x80);
         assert!(answers.iter().all(is_refusal), "{answers:?}");
     });
+
     cluster.wait_node_ready(0);
     cluster.wait_online(&[0], "device", false, WITHIN);
     publish(&cluster, 0, "t", 1, 0..3);
@@ -168,10 +171,12 @@ fn a_start_reads_the_disk_and_not_the_page_cache() {
     if !has_disks("a page cache that differs from the disk") {
         return;
     }
+
     let mut cluster = Cluster::on_disks(Options { nodes: 1, replicas: 1, ..Options::default() });
     subscribed(&cluster, 0, &persistent(Version::V5, "device"), "t", 1).disconnect().unwrap();
     publish(&cluster, 0, "t", 1, 0..3);
     stop(&mut cluster, 0);
+
     // The database comes last, because sled changes what it finds damaged.
     for (file, named) in [
         ("witness", "data/witness, which records acknowledged writes, cannot be used"),
@@ -183,8 +188,10 @@ fn a_start_reads_the_disk_and_not_the_page_cache() {
         cluster.disks[0].invert_behind_cache(&path);
         cluster.nodes[0].start();
         assert_eq!(cluster.nodes[0].ended(WITHIN).code(), Some(1), "{file}");
+
         let log = cluster.nodes[0].log_end();
         assert!(log.lines().last().is_some_and(|line| line.contains(named)), "{file}: {log}");
+
         cluster.disks[0].invert_behind_cache(&path);
     }
 }

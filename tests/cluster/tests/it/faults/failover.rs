@@ -46,6 +46,7 @@ fn kill_and_heal(cluster: &mut Cluster, victim: usize, round: &str) {
                         longest = longest.max(last_answer.elapsed());
                         last_answer = Instant::now();
                         assert_eq!(answer.epoch, before.get(id).copied(), "{id}: {answer:?}");
+
                         if *place == victim && answer.online {
                             still_online.push(id.clone());
                         }
@@ -55,8 +56,10 @@ fn kill_and_heal(cluster: &mut Cluster, victim: usize, round: &str) {
                 }
             }
         }
+
         if still_online.is_empty() { Ok(()) } else { Err(format!("{still_online:?}")) }
     });
+
     assert!(longest <= INTERRUPTED_AT_MOST, "{round}: no query was answered for {longest:?}");
 
     // The majority serves: the displaced clients connect elsewhere, with a higher epoch.
@@ -96,9 +99,11 @@ fn each_node_in_turn_is_killed_and_comes_back() {
 fn the_last_of_three_nodes_returns_503_until_a_second_one_restarts() {
     let mut cluster = Cluster::beside_others();
     let _device = cluster.connect(0, "VIN0000001");
+
     for place in [1, 2] {
         cluster.nodes[place].kill();
     }
+
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(5) {
         let asked = Instant::now();
@@ -107,9 +112,11 @@ fn the_last_of_three_nodes_returns_503_until_a_second_one_restarts() {
         assert!(response.header("retry-after").is_some_and(|wait| wait.parse::<u32>().is_ok()), "{response:?}");
         assert!(asked.elapsed() < Duration::from_secs(2), "answered only after {:?}", asked.elapsed());
     }
+
     let healthy =
         rollcall_test_cluster::http::request(cluster.nodes[0].addresses.admin, "GET", "/healthz", &[]).unwrap();
     assert_eq!(healthy.status, 200, "a lost quorum is no illness of the process");
+
     cluster.nodes[2].start();
     cluster.wait_node_ready(2);
     cluster.wait_node_ready(0);

@@ -16,19 +16,23 @@ fn three_hundred_clients_of_a_dead_node_are_offline_within_the_bound_and_a_will_
     let victim = (cluster.leader() + 1) % 3;
     let survivors = cluster.others(victim);
     let clients: Vec<_> = (0..300).map(|number| cluster.connect(victim, &format!("crowd-{number}"))).collect();
+
     let mut watchers: Vec<_> =
         survivors.iter().map(|place| cluster.connect(*place, &format!("watcher-{place}"))).collect();
     for watcher in &mut watchers {
         watcher.subscribe("wills/#").unwrap();
     }
+
     let _doomed =
         cluster.connect_as(victim, &user_connect(Version::V5, "doomed").will("wills/doomed", "gone", 0, false));
     cluster.nodes[victim].kill();
+
     let killed = Instant::now();
     for number in 0..clients.len() {
         let left = cluster.offline_within().saturating_sub(killed.elapsed());
         cluster.wait_online(&survivors, &format!("crowd-{number}"), false, left);
     }
+
     for watcher in &mut watchers {
         assert_hears(
             watcher,
@@ -37,6 +41,7 @@ fn three_hundred_clients_of_a_dead_node_are_offline_within_the_bound_and_a_will_
             (cluster.offline_within() + SOON).saturating_sub(killed.elapsed()),
         );
     }
+
     for watcher in &mut watchers {
         assert_eq!(watcher.next(Duration::from_secs(2)), Arrival::Silence, "one will, once");
     }
@@ -72,6 +77,7 @@ fn a_paused_node_that_resumes_after_its_fence_only_closes_connections() {
         for client in &mut clients {
             assert_eq!(client.to_the_end(SOON).unwrap(), [], "nothing but the close");
         }
+
         deadline::holds("the answers stay right", Duration::from_secs(2), || {
             for place in 0..3 {
                 for (number, online) in [(0, true), (1, false), (4, false)] {
@@ -82,10 +88,13 @@ fn a_paused_node_that_resumes_after_its_fence_only_closes_connections() {
                     }
                 }
             }
+
             Ok(())
         });
+
         moved.ping().unwrap();
         cluster.wait_ready();
+
         // It comes back with a new incarnation and serves again.
         let mut again = cluster.connect(owner, &format!("frozen-{owner}-1"));
         again.ping().unwrap();
@@ -99,6 +108,7 @@ fn a_client_of_a_hanging_node_connects_elsewhere_before_the_fence(cluster: &Clus
     let others = cluster.others(owner);
     let _old: Vec<_> = (0..6).map(|number| cluster.connect(owner, &format!("moving-{number}"))).collect();
     cluster.nodes[owner].pause();
+
     for number in 0..6 {
         let id = format!("moving-{number}");
         let mut new = cluster.connect(others[number % 2], &id);
@@ -107,6 +117,7 @@ fn a_client_of_a_hanging_node_connects_elsewhere_before_the_fence(cluster: &Clus
         assert!(answer.online, "{id}: {answer:?}");
         new.disconnect().unwrap();
     }
+
     cluster.nodes[owner].resume();
 }
 
@@ -115,6 +126,7 @@ fn a_pause_shorter_than_the_lease_disturbs_nobody(cluster: &Cluster) {
     let owner = (cluster.leader() + 1) % 3;
     let mut client = cluster.connect(owner, "patient");
     cluster.nodes[owner].pause();
+
     let others = cluster.others(owner);
     deadline::holds("patient stays online", cluster.lease() / 4, || {
         // An election of the partition may take its time; a wrong answer may not.
@@ -123,6 +135,7 @@ fn a_pause_shorter_than_the_lease_disturbs_nobody(cluster: &Cluster) {
             _ => Ok(()),
         }
     });
+
     cluster.nodes[owner].resume();
     client.ping().unwrap();
     cluster.wait_online(&[0, 1, 2], "patient", true, SOON);

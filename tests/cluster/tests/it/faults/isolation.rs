@@ -30,8 +30,10 @@ fn a_node_cut_off_from_the_others_answers_503_closes_its_clients_and_heals_by_it
     if !has_namespaces("a node cut off from the others answers 503") {
         return;
     }
+
     let without_pause = Options { variables: &[("ROLLCALL_CLUSTER__PAUSE_MS", "0")], ..Options::default() };
     let mut cluster = Cluster::in_namespaces(without_pause);
+
     // Once the leader of the cluster group, once not.
     for round in 0..2 {
         let alone = (cluster.leader() + round) % 3;
@@ -59,20 +61,26 @@ fn a_node_cut_off_from_the_others_answers_503_closes_its_clients_and_heals_by_it
             if closed_at.is_none() && matches!(islander.next(Duration::from_millis(1)), Arrival::Closed(_)) {
                 closed_at = Some(cut.elapsed());
             }
+
             let online = cluster.ask(others[0], &id)?.online;
             assert!(
                 online || closed_at.is_some(),
                 "offline after {:?}, but its connection is still open",
                 cut.elapsed()
             );
+
             if online { Err("still online".to_owned()) } else { Ok(()) }
         });
+
         elsewhere.ping().unwrap();
+
         // Listeners are closed, http and admin stay.
         assert!(Connection::open(cluster.nodes[alone].addresses.mqtt, Version::V5).is_err());
+
         let admin = cluster.nodes[alone].addresses.admin;
         assert_eq!(http::request(admin, "GET", "/healthz", &[]).unwrap().status, 200);
         assert_eq!(http::request(admin, "GET", "/readyz", &[]).unwrap().status, 503);
+
         // The majority gives the id to whoever connects.
         let mut moved = cluster.connect(others[1], &id);
 
@@ -118,18 +126,21 @@ fn a_kicked_or_taken_over_client_is_not_reported_offline_while_an_isolated_node_
     if !has_namespaces("a client of a node that is cut off is kicked") {
         return;
     }
+
     let mut cluster = Cluster::in_namespaces(Options::default());
     let alone = (cluster.leader() + 1) % 3;
     let others = cluster.others(alone);
     let ids = ["kicked", "displaced"];
     let mut served: Vec<(&str, Connection)> = ids.into_iter().map(|id| (id, cluster.connect(alone, id))).collect();
     cluster.network.as_ref().unwrap().cut_from_peers(alone);
+
     let admin = cluster.nodes[others[0]].addresses.admin;
     let kick = std::thread::spawn(move || {
         let authorization = http::basic(OPERATOR.0, OPERATOR.1);
         let headers = [("Authorization", authorization.as_str())];
         http::request_within(admin, "DELETE", "/api/v1/clients/kicked", &headers, Duration::from_secs(30))
     });
+
     cluster.connect(others[1], "displaced").disconnect().unwrap();
     deadline::until("both are offline", cluster.offline_within() + SOON, || {
         let mut online = Vec::new();
@@ -143,10 +154,13 @@ fn a_kicked_or_taken_over_client_is_not_reported_offline_while_an_isolated_node_
                 Err(refused) => online.push(refused),
             }
         }
+
         if online.is_empty() { Ok(()) } else { Err(online.join(", ")) }
     });
+
     let kicked = kick.join().unwrap().unwrap();
     assert_eq!(kicked.status, 204, "{kicked:?}");
+
     cluster.network.as_ref().unwrap().heal(alone);
     cluster.wait_ready();
 }

@@ -15,6 +15,7 @@ fn no_earlier_client_is_reported_online_after_a_full_restart() {
         node.kill();
     });
     cluster.nodes[..2].iter_mut().for_each(|node| node.start());
+
     for place in 0..2 {
         let first = until("an answer", 4 * cluster.offline_within(), || cluster.ask(place, "before"));
         assert!(!first.online, "at n{}", place + 1);
@@ -27,6 +28,7 @@ fn acknowledged_claims_and_retained_messages_survive_power_loss_of_all_nodes() {
     if !has_disks("power loss of all nodes") {
         return;
     }
+
     let mut cluster = Cluster::on_disks(Options::default());
     let mut epoch = 0;
     for cycle in 0..CYCLES {

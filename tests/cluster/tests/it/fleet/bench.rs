@@ -28,9 +28,11 @@ impl Bench {
     pub(crate) fn start(cluster: &Cluster, (user, password): (&str, &str), flags: &str) -> Bench {
         let mut command = Command::new(binary::rollcall());
         command.args(["bench", "fleet", "--json", "--user", user]).args(flags.split_whitespace());
+
         for Addresses { mqtt, http, admin, .. } in cluster.nodes.iter().map(|node| node.addresses) {
             command.args(format!("--target={mqtt} --status-url=http://{http} --admin-url=http://{admin}").split(' '));
         }
+
         command.env("ROLLCALL_PASSWORD", password).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = command.spawn().unwrap();
         Bench { progress: BufReader::new(process.stderr.take().unwrap()).lines(), process }

@@ -10,6 +10,7 @@ fn benchmarks_exchange_messages_over_tls() {
     let generated = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
     std::fs::write(&certificate, generated.cert.pem()).unwrap();
     std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
+
     let [mqtts, https] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
     let cluster = Cluster::start(Options {
         nodes: 1,
@@ -18,6 +19,7 @@ fn benchmarks_exchange_messages_over_tls() {
         more: format!("\n[[listeners.tls]]\ncert_file = {certificate:?}\nkey_file = {key:?}\n"),
         ..Options::beside_others()
     });
+
     let (user, password) = USER;
     let urls = format!("--status-url https://{https} --admin-url http://{}", cluster.nodes[0].addresses.admin);
     for line in [

@@ -56,10 +56,12 @@ fn a_fleet_that_exceeds_the_capacity_of_a_node_leaves_no_data() {
     cluster.nodes[0].kill();
     cluster.nodes[0].limit_open_files(512);
     cluster.start_all();
+
     let before = stored(&cluster);
     let failed = Bench::start(&cluster, USER, "--devices 400 --shared-user --offline-percent 0 --timeout-s 1").finish();
     assert!(failed.report["not_connected"]["count"].as_u64() > Some(0));
     assert!(!failed.stderr.contains("--clean-up"), "{}", failed.stderr);
+
     until("only the earlier data remains", READY_WITHIN, || match stored(&cluster) {
         now if now == before => Ok(()),
         now => Err(format!("{now:?}")),
@@ -71,16 +73,20 @@ fn deleted_sessions_fail_the_verdict(cluster: &Cluster) {
         Bench::start(cluster, ADMIN, "--devices 2 --offline-percent 50 --interval-ms 50 --timeout-s 5 --keep");
     let first_line = bench.wait_for("starting");
     let run = first_line.split(' ').nth(2).unwrap().trim_end_matches(':');
+
     bench.wait_for(CONNECTED);
     manage(cluster, &["sessions", "delete", &format!("bench-fleet-{run}-backend")]);
     manage(cluster, &["sessions", "delete", &format!("bench-fleet-{run}-0")]);
+
     // A device sends a number only after the previous one was acknowledged.
     let mut observer = cluster.connect(0, "observer");
     observer.subscribe_at(&format!("bench-fleet/{run}/data/0"), 0).unwrap();
     for _ in 0..3 {
         next_publish(&mut observer, READY_WITHIN);
     }
+
     bench.interrupt();
+
     let failed = bench.finish();
     assert_eq!((failed.code, failed.report["passed"].as_bool()), (Some(1), Some(false)));
     assert_eq!(failed.report["sessions_lost"]["count"], 1);

@@ -42,6 +42,7 @@ fn import(cluster: &Cluster, users: Range<u32>) {
     let authorization = basic(ADMIN.0, ADMIN.1);
     let headers = [("Authorization", authorization.as_str())];
     let last = format!("/api/v1/users/{}", username(users.end - 1));
+
     let users: Vec<Value> = users.map(|user| json!({ "username": username(user), "password_hash": HASH })).collect();
     let succeeded = |response: http::Response| if response.status == 200 { Ok(()) } else { Err(response.text()) };
     for batch in users.chunks(IMPORT_BATCH) {
@@ -49,6 +50,7 @@ fn import(cluster: &Cluster, users: Range<u32>) {
         let body = json!({ "users": batch }).to_string();
         until("the import", READY_WITHIN, || succeeded(http::post_json(admin, "/api/v1/users", &headers, &body)?));
     }
+
     for admin in cluster.nodes.iter().map(|node| node.addresses.admin) {
         until("the node has all users", READY_WITHIN, || succeeded(http::request(admin, "GET", &last, &headers)?));
     }
@@ -77,6 +79,7 @@ async fn measure_capacity(cluster: &Cluster, users: Range<u32>, in_flight: usize
             results.push(logins.join_next().await.unwrap().unwrap());
         }
     }
+
     results.extend(logins.join_all().await);
     results.iter().flatten().count() as f64 / started.elapsed().as_secs_f64()
 }
@@ -101,6 +104,7 @@ async fn query_status(cluster: &Cluster, duration: Duration) -> Vec<bool> {
             http::request_within(address, "GET", &target, &[("Authorization", &authorization)], QUERY_TIMEOUT);
         response.is_ok_and(|response| response.status == 200)
     };
+
     let started = Instant::now();
     let mut queries = JoinSet::new();
     let addresses = cluster.nodes.iter().map(|node| node.addresses.http).cycle();
@@ -108,6 +112,7 @@ async fn query_status(cluster: &Cluster, duration: Duration) -> Vec<bool> {
         sleep_until(started + QUERY_INTERVAL * index).await;
         queries.spawn_blocking(move || query(address, index));
     }
+
     queries.join_all().await
 }
 
@@ -146,12 +151,14 @@ fn at_ten_times_the_login_capacity_admissions_and_status_queries_continue() {
         assert!(error.is_retryable(), "a device with the right password would give up: {error}");
         *rejections.entry(error.name()).or_default() += 1;
     }
+
     // An average over the whole run could hide a late collapse.
     let quarter = duration / 4;
     let admitted_percent = [0, 1, 2, 3].map(|index| {
         let admitted = logins.iter().flatten().filter(|at| (quarter * index..quarter * (index + 1)).contains(*at));
         100.0 * admitted.count() as f64 / quarter.as_secs_f64() / capacity
     });
+
     let succeeded = queries.iter().filter(|succeeded| **succeeded).count();
     println!(
         "admissions by quarter: {admitted_percent:.0?} % of the capacity; rejections: {rejections:?}; \
@@ -159,6 +166,7 @@ fn at_ten_times_the_login_capacity_admissions_and_status_queries_continue() {
         queries.len()
     );
     assert!(logins.iter().any(Result::is_ok) && succeeded > 0);
+
     // The short run has too few samples for rates.
     if seconds.is_some() {
         assert!(admitted_percent.iter().all(|percent| *percent > 70.0), "admissions fell below 70 % of the capacity");

@@ -25,10 +25,12 @@ fn after_a_node_is_killed_every_status_is_right_and_every_acknowledged_message_a
     if !rollcall_test_platforms::linux_provides("/proc") {
         return;
     }
+
     let devices = scale("DEVICES").unwrap_or(100);
     let nodes = scale("NODES").unwrap_or(3);
     let mut cluster = default_cluster(nodes as usize);
     let idle = memory(&cluster);
+
     let interval_ms = (devices * 1_000 / scale("MESSAGE_RATE").unwrap_or(MESSAGES_PER_SECOND)).max(1_000);
     let connect_rate = scale("CONNECT_RATE").unwrap_or(400);
     let timeout_s = 90 + devices / 200;
@@ -36,8 +38,10 @@ fn after_a_node_is_killed_every_status_is_right_and_every_acknowledged_message_a
         "--devices {devices} --interval-ms {interval_ms} --connect-rate {connect_rate} --keep-alive 120 \
          --duration-s {timeout_s} --timeout-s {timeout_s} --keep"
     );
+
     let mut bench = Bench::start(&cluster, ADMIN, &flags);
     bench.wait_for(CONNECTED);
+
     let loaded = memory(&cluster);
     let per_device = loaded.saturating_sub(idle) / devices;
     println!(

@@ -48,6 +48,7 @@ fn still_growing(samples: &[Vec<Usage>]) -> Vec<String> {
             }
         }
     }
+
     let [middle, last] = peaks(&|sample| sample.iter().map(|node| node.open_files).sum());
     growing.extend((last > middle + OPEN_FILES_GROWTH_MAX).then(|| format!("open files: {middle} to {last}")));
     growing
@@ -66,6 +67,7 @@ fn under_churn_and_messages_memory_disk_and_open_files_level_off() {
     if !rollcall_test_platforms::linux_provides("/proc") {
         return;
     }
+
     let minutes = scale("SOAK_MINUTES");
     let flags = minutes.map_or("--devices 20 --duration-s 2 --churn-s 1 --interval-ms 500".to_owned(), |minutes| {
         let devices = 1_000;
@@ -77,12 +79,15 @@ fn under_churn_and_messages_memory_disk_and_open_files_level_off() {
              --interval-ms {interval_ms} --payload-bytes {PAYLOAD_BYTES} --offline-percent 1"
         )
     });
+
     let cluster = Cluster::start(Options { variables: &[FEED_LIMIT], ..Options::server_defaults() });
     let mut bench = Bench::start(&cluster, ADMIN, &flags);
     bench.wait_for(CONNECTED);
+
     let started = Instant::now();
     let mut samples = Vec::new();
     let mut minute = 0;
+
     // The progress lines, one every five seconds, pace the samples.
     loop {
         let sample = usage::measure(&cluster);
@@ -90,13 +95,16 @@ fn under_churn_and_messages_memory_disk_and_open_files_level_off() {
             print_sample(minute, &sample);
             minute += 1;
         }
+
         samples.push(sample);
         if bench.next_line().contains(CHECKING) {
             break;
         }
     }
+
     let report = bench.assert_passes();
     assert!(report["connects"].as_u64() > report["devices"].as_u64(), "no device has reconnected");
+
     // A run of seconds fills no store, so it checks only the statuses and the messages.
     if minutes.is_some() {
         assert_eq!(still_growing(&samples), Vec::<String>::new());
@@ -114,6 +122,7 @@ fn a_leak_is_detected_but_a_warm_up_and_a_sawtooth_are_not() {
         still_growing(&(0..60).map(|minute| vec![Usage::default(), usage(at(minute))]).collect::<Vec<_>>())
     };
     assert_eq!(judge(|minute| 10 * minute.min(20) + 8 * (minute % 13)), Vec::<String>::new());
+
     let expected = [
         "memory of n2: 139 to 159 MiB",
         "journal of n2: 1390 to 1590 MiB",

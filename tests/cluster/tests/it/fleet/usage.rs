@@ -26,12 +26,15 @@ pub(super) fn measure(cluster: &Cluster) -> Vec<Usage> {
             open_files: fs::read_dir(format!("/proc/{process}/fd")).unwrap().count() as u64,
             ..Usage::default()
         };
+
         for entry in fs::read_dir(cluster.data_dir(node)).unwrap().flatten() {
             let sum = if entry.file_name() == "journal" { &mut usage.journal } else { &mut usage.other_disk };
             *sum += allocated_bytes(&entry.path());
         }
+
         Some(usage)
     };
+
     (0..cluster.nodes.len()).filter_map(of_node).collect()
 }
 
@@ -46,11 +49,13 @@ fn allocated_bytes(path: &Path) -> u64 {
 /// Returns the CPU time that the running nodes have used together.
 pub(crate) fn cpu_ms(cluster: &Cluster) -> u64 {
     const TICK_MS: u64 = 10;
+
     let ticks = |process: u32| {
         let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap();
         // Fields 14 and 15 are the user and system time. Field 2, the name, may contain spaces.
         let times = stat.rsplit_once(") ").unwrap().1.split(' ').skip(11).take(2);
         times.map(|field| field.parse::<u64>().unwrap()).sum::<u64>()
     };
+
     cluster.nodes.iter().filter_map(|node| node.process_id()).map(ticks).sum::<u64>() * TICK_MS
 }

@@ -52,17 +52,21 @@ fn write_files(folder: &Path, own: SocketAddr, remote: SocketAddr) {
     let passwords = folder.join("passwords");
     fs::write(&passwords, names.map(|name| format!("{name}:secret-{name}\n")).collect::<Vec<_>>().concat()).unwrap();
     assert!(tools::run("mosquitto_passwd", &["-U", passwords.to_str().unwrap()]).unwrap().status.success());
+
     let mut acl = ACL.to_owned();
     for number in 0..DEVICES {
         writeln!(acl, "user device{number}\ntopic readwrite room/{number}").unwrap();
     }
+
     fs::write(folder.join("acl"), acl).unwrap();
     fs::create_dir(folder.join("conf.d")).unwrap();
+
     let bridge = format!(
         "connection hq\naddress {remote}\nremote_username edge\nremote_password secret-bridge\n\
          topic up/# out 1 \"\" site/\ntopic down/# in 1\n"
     );
     fs::write(folder.join("conf.d/bridge.conf"), bridge).unwrap();
+
     let config = format!(
         "{}password_file {folder}/passwords\nacl_file {folder}/acl\ninclude_dir {folder}/conf.d\n",
         open_listener(own),
@@ -100,6 +104,7 @@ fn permitted(broker: SocketAddr) -> BTreeSet<String> {
             Err(other) => panic!("{name}: {other:?}"),
         }
     }
+
     let mut clients = CLIENTS.map(|name| (name, connect(broker, name)));
     for (name, connection) in &mut clients {
         for topic in TOPICS {
@@ -108,21 +113,25 @@ fn permitted(broker: SocketAddr) -> BTreeSet<String> {
             }
         }
     }
+
     // Deliveries of one publisher keep their order, so `end` arrives last.
     for (_, connection) in &mut clients {
         connection.subscribe("#").unwrap();
     }
+
     let second = account_connect(("backend", "secret-backend"), Version::V5, "publisher");
     let mut publisher = Connection::connect(broker, &second).unwrap().0;
     for topic in TOPICS.into_iter().chain(["end"]) {
         publisher.publish_acknowledged(topic, b"second", false).unwrap();
     }
+
     for (name, connection) in &mut clients {
         let messages = std::iter::repeat_with(|| next_message(connection, TIMEOUT));
         let received =
             messages.take_while(|message| message.topic != "end").filter(|message| message.payload == b"second");
         permitted.extend(received.map(|message| format!("{name} receives {}", message.topic)));
     }
+
     permitted
 }
 
@@ -134,11 +143,14 @@ fn assert_bridges(broker: SocketAddr, remote: SocketAddr, label: &str) {
     far.subscribe(&format!("site/up/{label}")).unwrap();
     near.publish(&format!("up/{label}"), b"up").unwrap();
     assert_eq!(next_message(&mut far, TIMEOUT).payload, b"up");
+
     // Retained, so that it also arrives if the bridge subscribes later.
     far.publish_acknowledged(&format!("down/{label}"), b"down", true).unwrap();
     assert_eq!(next_message(&mut near, TIMEOUT).payload, b"down");
+
     far.publish_acknowledged(&format!("down/{label}"), b"later", true).unwrap();
     assert_eq!(next_message(&mut near, TIMEOUT).payload, b"later");
+
     let mut late = connect(broker, "backend");
     late.subscribe(&format!("down/{label}")).unwrap();
     assert_eq!(next_message(&mut late, TIMEOUT).payload, b"later", "a bridged message keeps its retain flag");
@@ -155,11 +167,13 @@ fn one_command_imports_a_mosquitto_setup_and_both_brokers_behave_alike() {
     if !tools::available("importing a Mosquitto", "the package mosquitto", has_mosquitto) {
         return;
     }
+
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let [old, remote] = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], ports::free())));
     write_files(folder.path(), old, remote);
     fs::write(path("remote.conf"), open_listener(remote)).unwrap();
+
     let _remote = start_mosquitto(path("remote.conf").as_ref(), remote);
     let _old = start_mosquitto(path("mosquitto.conf").as_ref(), old);
     let variables = &[
@@ -167,6 +181,7 @@ fn one_command_imports_a_mosquitto_setup_and_both_brokers_behave_alike() {
         ("ROLLCALL_AUTH__ANONYMOUS", "true"),
         ("ROLLCALL_AUTH__ANONYMOUS_OUTSIDE_LOOPBACK", "true"),
     ];
+
     let cluster = Cluster::start(Options { nodes: 1, replicas: 1, variables, ..Options::beside_others() });
     let new = cluster.nodes[0].addresses.mqtt;
     let config = path("mosquitto.conf");

@@ -40,8 +40,10 @@ fn many_users_are_imported_while_the_cluster_serves() {
             rounds = rounds + 1;
             slowest = slowest.max(round_began.elapsed());
         }
+
         importing.join().unwrap()
     });
+
     let elapsed = began.elapsed();
     println!(
         "{users} users in {elapsed:.1?}; {rounds} rounds of a publish and three queries, the slowest {slowest:.1?}"

@@ -16,12 +16,14 @@ fn assert_no_gap(cluster: &Cluster, subscriber: &mut Connection, topic: &str, ch
     for round in 0..ROUNDS {
         let mut missing: BTreeSet<u16> = (round * BURST..(round + 1) * BURST).collect();
         let mut unacknowledged: BTreeSet<u16> = missing.iter().map(|number| number + 1).collect();
+
         for number in &missing {
             publisher.send_publish(topic, number.to_string().as_bytes(), 1, number + 1).unwrap();
             if number % BURST == BURST / 2 {
                 subscriber.send(&change(round)).unwrap();
             }
         }
+
         let mut is_answered = false;
         while !missing.is_empty() || !is_answered {
             let packet = next_packet(subscriber);
@@ -31,6 +33,7 @@ fn assert_no_gap(cluster: &Cluster, subscriber: &mut Connection, topic: &str, ch
                 assert!(missing.remove(&number_of(&message)), "a duplicate on {topic} in round {round}");
             }
         }
+
         while !unacknowledged.is_empty() {
             let packet = next_packet(&mut publisher);
             publisher.settle(&packet, &mut unacknowledged);
@@ -43,6 +46,7 @@ fn no_message_is_lost_or_repeated_while_a_subscription_changes_its_qos_or_overla
     let cluster = Cluster::start(Options::beside_others());
     let mut home = subscribed(&cluster, 0, &persistent(Version::V5, "home"), "a", 1);
     assert_no_gap(&cluster, &mut home, "a", |round| subscribe(Version::V5, 1, &[("a", u8::from(round % 2 == 1))]));
+
     let mut hall = subscribed(&cluster, 0, &persistent(Version::V5, "hall"), "b/#", 0);
     assert_no_gap(&cluster, &mut hall, "b/c", |round| match round % 2 {
         0 => subscribe(Version::V5, 1, &[("b/c", 1)]),
@@ -61,11 +65,14 @@ fn the_will_of_a_takeover_comes_first_at_any_mix_of_qos() {
         let _old = arrive(&cluster, 2, &plug);
         let (mut new, _) = arrive(&cluster, usize::from(round % 3), &plug);
         new.send_publish(&topic, b"online", 1 - will_qos, 1).unwrap();
+
         let states = [(); 2].map(|()| next_message(&mut home, WITHIN).payload);
         assert_eq!(states, [&b"offline"[..], b"online"], "round {round}");
+
         if will_qos == 0 {
             assert_eq!(next_packet(&mut new).kind(), kind::PUBACK);
         }
+
         new.disconnect().unwrap();
     }
 }

@@ -24,11 +24,13 @@ fn through_a_drain(cluster: &mut Cluster) {
         let (code, text) = outcome(cli(cluster, (1, OPERATOR), verb).output());
         assert_eq!(code, Some(0), "{text}");
     };
+
     order(&["drain", "n1"]);
     deadline::until("n1 leads nothing", WITHIN, || match cluster.led_by(0)? {
         led if led.is_empty() => Ok(()),
         led => Err(format!("{led:?}")),
     });
+
     fleet.collect(cluster, 1);
     order(&["drain", "n1", "--undo"]);
     cluster.wait_ready();
@@ -53,9 +55,11 @@ fn through_a_kill_and_a_restart(cluster: &mut Cluster) {
 fn when_the_node_never_comes_back(cluster: &mut Cluster) {
     let heir = persistent(Version::V5, "heir");
     subscribed(cluster, 0, &heir, "wills", 1).disconnect().unwrap();
+
     let _doomed = cluster.connect_as(0, &user_connect(Version::V5, "doomed").will("wills", "gone", 1, false));
     let mut early = ten_messages(cluster, "early");
     let mut late = ten_messages(cluster, "late");
+
     cluster.nodes[0].kill();
     early.collect(cluster, 1);
     cluster.wait_online(&[1, 2], "doomed", false, WITHIN);

@@ -67,6 +67,7 @@ pub(crate) fn publish(cluster: &Cluster, place: usize, topic: &str, qos: u8, mut
         let packet = next_packet(&mut publisher);
         publisher.settle(&packet, &mut waiting);
     }
+
     publisher.disconnect().unwrap();
 }
 
@@ -86,6 +87,7 @@ pub(crate) fn take(connection: &mut Connection, count: usize) -> Vec<u16> {
             other => panic!("{other:?} after {numbers:?} of {count} messages; no PUBREL for {unreleased:?}"),
         };
         connection.answer(&packet).unwrap();
+
         if let Some(message) = packet.delivered(connection.version()) {
             numbers.push(number_of(&message));
             unreleased.extend(message.packet_id.filter(|_| message.qos == 2));
@@ -93,6 +95,7 @@ pub(crate) fn take(connection: &mut Connection, count: usize) -> Vec<u16> {
             unreleased.remove(&packet.id());
         }
     }
+
     numbers
 }
 
@@ -121,6 +124,7 @@ impl Fleet {
             subscribed(cluster, place, &device, topic, 1 + number % 2).disconnect().unwrap();
             devices.push(device);
         }
+
         Fleet { topic, devices, owed: 0..0 }
     }
 
@@ -141,12 +145,15 @@ impl Fleet {
             assert_gets(&mut connection, self.owed.clone());
             connections.push(connection);
         }
+
         self.owed.start = self.owed.end;
         self.queue(cluster, place, 1, 1);
+
         for mut connection in connections {
             assert_gets(&mut connection, self.owed.clone());
             connection.disconnect().unwrap();
         }
+
         self.owed.start = self.owed.end;
     }
 }

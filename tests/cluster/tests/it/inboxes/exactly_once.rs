@@ -32,11 +32,13 @@ impl Sender {
         for listener in &listeners {
             subscribed(cluster, 1, listener, &id, 2).disconnect().unwrap();
         }
+
         let connect = persistent(version, &id);
         let mut sender = Sender { connection: arrive(cluster, 0, &connect).0, connect, listeners };
         for number in 1..=3 {
             sender.publish(number, number, false);
         }
+
         sender.connection.send(&acknowledge(PUBREL, 1)).unwrap();
         sender
     }
@@ -54,14 +56,18 @@ impl Sender {
 
     fn finish(mut self, cluster: &Cluster) {
         self.connection = resume(cluster, 1, &self.connect);
+
         // Its first PUBREL may have counted.
         self.release(1);
         assert_eq!(self.release(2), 0, "the identifier is known");
+
         // As a client does whose PUBREC was lost.
         self.publish(3, 3, true);
         assert_eq!(self.release(3), 0);
+
         // A released identifier names a new message.
         self.publish(4, 1, false);
+
         for listener in &self.listeners {
             assert_gets(&mut resume(cluster, 2, listener), 1..5);
         }
@@ -81,6 +87,7 @@ impl Receiver {
         let connect = persistent(version, &id);
         let mut connection = subscribed(cluster, 0, &connect, &id, 2);
         publish(cluster, 1, &id, 2, 0..2);
+
         let packets = [next_packet(&mut connection), next_packet(&mut connection)];
         let ids = packets.each_ref().map(|packet| packet.delivered(version).unwrap().packet_id.unwrap());
         exchange(&mut connection, &packets[0].answer(version).unwrap(), (kind::PUBREL, ids[0]));
@@ -89,13 +96,16 @@ impl Receiver {
 
     fn finish(mut self, cluster: &Cluster) {
         self.connection = resume(cluster, 2, &self.connect);
+
         let connection = &mut self.connection;
         let version = self.connect.version;
         let release = next_packet(connection);
         let again = next_packet(connection);
         assert_eq!((release.kind(), release.id()), (kind::PUBREL, self.ids[0]), "no PUBLISH after PUBREL");
+
         let message = again.delivered(version).unwrap();
         assert_eq!((number_of(&message), message.packet_id, message.dup), (1, Some(self.ids[1]), true));
+
         connection.answer(&release).unwrap();
         connection.answer(&again).unwrap();
         publish(cluster, 1, &self.connect.client_id(), 2, 2..3);

@@ -29,6 +29,7 @@ fn queued_messages_survive_scaling_to_five_nodes_and_removing_the_initial_ones()
     let mut sleepers = Fleet::away_from(&cluster, 0, "sleepers");
     sleepers.queue(&cluster, 0, 1, 50);
     lengthen_one_log(&cluster);
+
     let mut travellers = Fleet::away_from(&cluster, 0, "travellers");
     for name in ["n4", "n5"] {
         let place = cluster.add_node(name);
@@ -36,14 +37,17 @@ fn queued_messages_survive_scaling_to_five_nodes_and_removing_the_initial_ones()
         sleepers.queue(&cluster, place, 2, 10);
         order(&cluster, &["join", name]);
     }
+
     // Each inbox has three replicas, so two of these owners have none.
     for place in 0..5 {
         travellers.queue(&cluster, (place + 1) % 5, 2, 10);
         travellers.collect(&cluster, place);
     }
+
     for name in ["n1", "n2"] {
         order(&cluster, &["leave", name, "--wait"]);
     }
+
     cluster.nodes[2].kill();
     sleepers.collect(&cluster, 3);
 }

@@ -75,10 +75,12 @@ fn a_member_that_is_lost_while_replicas_move_to_it_is_removed() {
     let mut cluster = Cluster::start(Options { partitions: 6, ..Options::beside_others() });
     let mut fleet = Fleet::away_from(&cluster, 0, "fleet");
     fleet.queue(&cluster, 0, 1, 20);
+
     let fourth = cluster.add_node("n4");
     deadline::until("a move begins", MOVE_TIMEOUT, || unsettled(&cluster, 0, 4).pop().ok_or_else(|| "none".to_owned()));
     cluster.nodes[fourth].kill();
     run(&cluster, &["leave", "n4", "--wait"]);
+
     // The two that stay have all the data again.
     cluster.nodes[0].kill();
     fleet.collect(&cluster, 1);

@@ -73,14 +73,17 @@ fn bridge(cluster: &Cluster, port: u16, folder: &Path) -> Process {
         );
         addresses.rotate_left(1);
     }
+
     let file = folder.join("mosquitto.conf");
     std::fs::write(&file, config).unwrap();
+
     let process = Process(Command::new("mosquitto").arg("-c").arg(file).spawn().unwrap());
     cluster.wait_online(&[0], "outward", true, WITHIN);
     deadline::until("the bridge has subscribed", WITHIN, || {
         let listed = call(cluster, (0, OPERATOR), "GET", "clients/inward/subscriptions", &Value::Null).text();
         if listed.contains("\"bridge\"") { Ok(()) } else { Err(listed) }
     });
+
     process
 }
 
@@ -91,9 +94,11 @@ fn paho_mqtt_js_and_a_mosquitto_bridge_see_no_loss_or_duplicate_in_a_rolling_res
     if !tools::available("other clients in a rolling restart", need, found.is_some()) {
         return;
     }
+
     let (python, mqtt_js) = found.unwrap();
     let mut cluster = Cluster::beside_others();
     let folder = tempfile::tempdir().unwrap();
+
     let mosquitto = ports::free();
     let nodes: Vec<u16> = cluster.nodes.iter().map(|node| node.addresses.mqtt.port()).collect();
     let _bridge = bridge(&cluster, mosquitto, folder.path());
@@ -102,11 +107,13 @@ fn paho_mqtt_js_and_a_mosquitto_bridge_see_no_loss_or_duplicate_in_a_rolling_res
         Pair::start("mqttjs", script(Path::new("node"), "pair.mjs").arg(mqtt_js), "mqttjs", &nodes, folder.path()),
         Pair::start("bridge", &mut script(&python, "pair.py"), "back/bridge", &[mosquitto], folder.path()),
     ];
+
     for place in 0..cluster.nodes.len() {
         all_go_on(&pairs);
         stop(&mut cluster, place);
         cluster.start_all();
     }
+
     all_go_on(&pairs);
     pairs.into_iter().for_each(Pair::assert_each_came_once);
 }

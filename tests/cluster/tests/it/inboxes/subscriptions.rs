@@ -33,10 +33,13 @@ fn assert_share(members: &mut [Connection], numbers: Range<u16>) -> Vec<usize> {
                 heard.extend(packet.delivered(member.version()).as_ref().map(number_of));
             }
         }
+
         Some(heard.concat()).filter(|all| all.len() >= numbers.len()).ok_or_else(|| format!("{heard:?}"))
     });
+
     all.sort_unstable();
     assert_eq!(all, numbers.collect::<Vec<_>>(), "{heard:?}");
+
     heard.iter().map(Vec::len).collect()
 }
 
@@ -48,8 +51,10 @@ fn a_full_inbox_keeps_its_oldest_messages_counts_the_rest_and_goes_on(cluster: &
         let dropped = ALL.map(|place| total(cluster, place, "rollcall_messages_dropped_total", "\"queue_full\""));
         if dropped.iter().sum::<f64>() == 7.0 { Ok(()) } else { Err(format!("{dropped:?}")) }
     });
+
     let mut back = resume(cluster, 2, &device);
     assert_gets(&mut back, 0..ROOM);
+
     // A client that takes its messages misses none, however many they are.
     std::thread::scope(|scope| {
         scope.spawn(|| publish(cluster, 1, "flood", 1, 100..100 + 5 * ROOM));
@@ -62,13 +67,16 @@ fn a_session_that_is_away_is_seen_and_ended_from_any_node(cluster: &Cluster) {
     for device in [&deleted, &cleaned] {
         subscribed(cluster, 0, device, "old", 1).disconnect().unwrap();
     }
+
     publish(cluster, 0, "old", 1, 0..3);
     for place in ALL {
         let listed = parsed(&call(cluster, (place, OPERATOR), "GET", "clients/deleted/subscriptions", &Value::Null));
         assert_eq!(listed["subscriptions"][0]["filter"], "old");
     }
+
     let answer = call(cluster, (1, OPERATOR), "DELETE", "clients/deleted?delete_session=true", &Value::Null);
     assert_eq!(answer.status, 204, "{}", answer.text());
+
     cluster.connect(1, "cleaned").disconnect().unwrap();
     for device in [&deleted, &cleaned] {
         let (mut back, present) = arrive(cluster, 2, device);

@@ -11,17 +11,20 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
     let cluster = Cluster::start(Options::beside_others());
     let target = http_target();
     target.respond_with(|request| Some(if request.headers.contains_key("x-key") { 200 } else { 401 }));
+
     let run = |line: &str, code: i32, expected: &str| {
         let words: Vec<&str> = ["alerts"].into_iter().chain(line.split(' ')).collect();
         let (exit, text) = outcome(cli(&cluster, (0, ADMIN), &words).output());
         assert!(exit == Some(code) && text.contains(expected), "{line}: {text}");
     };
+
     let count = |kind: &str| get(&cluster, 0, kind)["items"].as_array().unwrap().len();
     let counts = || ["fleets", "alert-rules", "sinks", "rules"].map(count);
     let received = |count: usize| -> Vec<Value> {
         let requests = take(&target, count);
         requests.iter().map(|one| serde_json::from_slice::<Value>(&one.body).unwrap()["text"].take()).collect()
     };
+
     let set = format!("set down --fleet trucks --client-id truck-* --offline-for 1s --webhook {}", target.url());
     cluster.connect(1, "truck-1").disconnect().unwrap();
 
@@ -37,13 +40,17 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
     run(&format!("{set} --header X-Key:hidden"), 0, "accepted a test notification");
     assert_eq!(received(2), ["Test of alert rule down", "truck-1: offline for 1 s"]);
     assert!(!get(&cluster, 0, "sinks/down").to_string().contains("hidden"));
+
     run("set down --fleet trucks --offline-for 1h --dry-run", 0, "its open alerts (1) are cleared, and raised again");
     run("remove down --dry-run", 0, "its webhook is not notified");
     run(&format!("{set} --header X-Other:1 --dry-run"), 0, "not given again (1) are removed");
+
     // A repetition keeps the header and the open alert, and sends no test.
     run(&set, 0, "is stored\n");
+
     let _truck = cluster.connect(2, "truck-1");
     assert_eq!(received(1), ["Cleared (resolved): truck-1: offline for 1 s"]);
+
     run(&set.replace("truck-*", "van-*"), 1, "already exists");
     run("set down --fleet trucks --offline-for 1h", 0, "is stored");
     run("show down", 0, &target.url());
@@ -110,12 +117,14 @@ fn open_alerts_reach_a_late_webhook_on_request_and_again_after_a_restore() {
     let cluster = Cluster::start(options());
     let target = http_target();
     let folder = tempfile::tempdir().unwrap();
+
     let run = |cluster: &Cluster, line: &str| {
         deadline::until(line, WITHIN, || {
             let (exit, text) = outcome(cli(cluster, (0, ADMIN), &Vec::from_iter(line.split(' '))).output());
             if exit == Some(0) { Ok(text) } else { Err(text) }
         })
     };
+
     let mut event_ids = BTreeSet::new();
     let mut received = |count: usize| -> Vec<Value> {
         let requests = take(&target, count);
@@ -124,6 +133,7 @@ fn open_alerts_reach_a_late_webhook_on_request_and_again_after_a_restore() {
         }
         requests.iter().map(|one| serde_json::from_slice(&one.body).unwrap()).collect()
     };
+
     let ids = |alerts: &[Value], field: &str| BTreeSet::from_iter(alerts.iter().map(|alert| alert[field].to_string()));
     let open_trucks = |trucks: std::ops::Range<usize>| {
         trucks.clone().for_each(|number| cluster.connect(0, &format!("truck-{number}")).disconnect().unwrap());
@@ -132,11 +142,14 @@ fn open_alerts_reach_a_late_webhook_on_request_and_again_after_a_restore() {
             if alerts.len() == trucks.end { Ok(ids(&alerts, "id")) } else { Err(format!("{alerts:?}")) }
         })
     };
+
     let set = "alerts set down --fleet trucks --client-id truck-* --offline-for 1s";
     run(&cluster, set);
+
     let open = open_trucks(0..10);
     let text = run(&cluster, &format!("{set} --no-test --webhook {}", target.url()));
     assert!(text.contains("already open (10)") && text.contains("rollcall sinks resync down"), "{text}");
+
     run(&cluster, "sinks resync down");
 
     // A partition whose feed is behind may also send the original notifications, ahead of the repeated ones.

@@ -76,18 +76,23 @@ fn alerts_reach_each_channel_once_and_no_consumer_of_client_events() {
     let cluster = Cluster::start(Options { nodes: 4, ..Options::beside_others() });
     put_everywhere(&cluster, "fleets/trucks", &json!({"client_ids": ["truck*", "rollcall*"]}));
     run_rollcall_pub(&cluster);
+
     let sink = http_target();
     let old_sink = http_target();
     let http = cluster.nodes[0].addresses.http;
     let sql = "SELECT * FROM '$rollcall-alerts/#' WHERE fleet = 'trucks'";
     connect(&cluster, "alerts", sql, &json!({"type": "http", "url": sink.url()}));
+
     let sql = "SELECT * FROM '$events/#', '#' WHERE clientid = 'truck' AND topic != 'position'";
     connect(&cluster, "old", sql, &json!({"type": "http", "url": old_sink.url()}));
+
     let mut subscribers: Vec<_> =
         (1..4).map(|at| watcher(&cluster, at, &format!("live-{at}"), "$rollcall-alerts/+", 0)).collect();
     subscribers.push(watcher(&cluster, 2, "member", "$share/pagers/$rollcall-alerts/#", 1));
+
     let persistent = Connect { clean: false, ..account_connect(OPERATOR, Version::V311, "persistent") };
     arrive(&cluster, 2, &persistent).0.subscribe_at("$rollcall-alerts/#", 1).unwrap();
+
     let mut stream = EventStream::open(http, ALERTS, None).unwrap();
     let mut old_stream = EventStream::open(http, "", None).unwrap();
     let mut old_subscriber = watcher(&cluster, 0, "old", "$events/#", 0);

@@ -28,15 +28,18 @@ fn a_bridge_keeps_the_order_of_all_publishers_sends_retained_state_and_has_no_ec
     let cluster = start(Options::beside_others());
     let mut reader = mosquitto.connect("reader");
     reader.subscribe_at("site/#", 1).unwrap();
+
     let mut publishers: Vec<_> = (0..PUBLISHERS)
         .map(|n| Client::persistent(&cluster, n % cluster.nodes.len(), &format!("device-{n}")))
         .collect();
     publishers[0].publish(Publish { retain: true, ..Publish::new("house/state", "kept").at(1, 1) });
+
     let url = mosquitto.sink()["url"].clone();
     let source = json!({
         "type": "mqtt", "url": url, "version": "3.1.1", "client_id": "gate", "bridge": true, "filters": ["site/#"],
         "prefixes": [{"filter": "site/#", "remove": "site/"}],
     });
+
     put_everywhere(&cluster, "sources/down", &source);
     deadline::until("the source has subscribed", WITHIN, || {
         (get(&cluster, 0, "sources/down/status")["state"] == "connected").then_some(()).ok_or_else(String::new)
@@ -47,19 +50,24 @@ fn a_bridge_keeps_the_order_of_all_publishers_sends_retained_state_and_has_no_ec
     let mut sink = json!({"type": "mqtt", "url": url, "enabled": false, "single_connection": false});
     connect(&cluster, "up", r#"SELECT * FROM "house/#""#, &sink);
     assert_eq!(get(&cluster, 0, "sinks/up")["warnings"][0]["code"], "bridge_echo");
+
     publishers.iter_mut().for_each(|publisher| publisher.publish(Publish::new("house/old", "x").at(1, 1)));
     sink = json!({
         "type": "mqtt", "url": url, "source": "down", "single_connection": true, "resend_retained": true,
         "prefixes": [{"filter": "#", "add": "site/"}],
     });
+
     put_everywhere(&cluster, "sinks/up", &sink);
     publishers.iter_mut().for_each(|publisher| publisher.publish(Publish::new("house/new", "x").at(1, 1)));
+
     for _ in 0..PUBLISHERS {
         assert_eq!(next(&mut reader), "site/house/old=x");
     }
+
     let mut later: Vec<_> = (0..=PUBLISHERS).map(|_| next(&mut reader)).collect();
     later.retain(|message| message != "site/house/new=x");
     assert_eq!(later, ["site/house/state=kept"]);
+
     let before = await_sink(&cluster, "up", WITHIN, |status| status["pending"] == 0)["accepted"].as_u64().unwrap();
     assert_eq!(before, 2 * PUBLISHERS as u64);
 
@@ -82,9 +90,11 @@ fn a_backlog_keeps_its_order_through_several_moves_and_a_failover() {
     let mut cluster = start(Options::beside_others());
     let mut reader = mosquitto.connect("reader");
     reader.subscribe_at("house/#", 1).unwrap();
+
     let mut publishers: Vec<_> = (0..PUBLISHERS).map(|n| Client::clean(&cluster, 0, &format!("device-{n}"))).collect();
     let mut sink = json!({"type": "mqtt", "url": mosquitto.sink()["url"], "enabled": false});
     connect(&cluster, "up", r#"SELECT * FROM "house/#""#, &sink);
+
     for round in 0..4 {
         sink["single_connection"] = (round % 2 == 0).into();
         put_everywhere(&cluster, "sinks/up", &sink);
@@ -92,6 +102,7 @@ fn a_backlog_keeps_its_order_through_several_moves_and_a_failover() {
             publisher.publish(Publish::new(&format!("house/{n}"), round.to_string()).at(1, 1));
         }
     }
+
     sink["enabled"] = true.into();
     put_everywhere(&cluster, "sinks/up", &sink);
     cluster.nodes[1].kill();
@@ -114,22 +125,26 @@ fn a_retried_dead_letter_is_retained_only_if_its_topic_has_not_changed() {
     let cluster = start(Options::beside_others());
     let mut device = Client::clean(&cluster, 0, "device");
     device.publish(Publish::new("in/older", "older").at(1, 1).retained());
+
     let mut backend = mosquitto.connect("backend");
     for topic in ["in/older", "in/unchanged", "in/replaced", "in/cleared"] {
         backend.publish_acknowledged(topic, b"retried", true).unwrap();
     }
+
     let await_letters = |dead: u64| {
         deadline::until("the source has handled the records", WITHIN, || {
             let status = get(&cluster, 0, "sources/in/status");
             if status["dead"] == dead && status["retrying"] == 0 { Ok(()) } else { Err(status.to_string()) }
         });
     };
+
     // An MQTT message has no key, so the topic is empty.
     let mut source = json!({"type": "mqtt", "url": mosquitto.sink()["url"], "filters": ["in/#"], "topic": "${key}"});
     put_everywhere(&cluster, "sources/in", &source);
     await_letters(4);
     device.publish(Publish::new("in/replaced", "newer").at(1, 1).retained());
     device.publish(Publish::new("in/cleared", "").at(1, 1).retained());
+
     // Failing again must not make them newer.
     run(&cluster, 0, &["sources", "retry-dead-letters", "in"]);
     await_letters(4);

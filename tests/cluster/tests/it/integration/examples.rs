@@ -15,6 +15,7 @@ pub(super) fn block(page: &str, text: &str) -> String {
 #[track_caller]
 pub(super) fn run(cluster: &Cluster, commands: &str, shown: &str, actual: &str) {
     assert!(commands.contains(shown), "the example does not use {shown}: {commands}");
+
     let addresses = &cluster.nodes[0].addresses;
     let script = [r#"rollcall() { "$PROGRAM" "$@"; }; "#, commands].concat().replace(shown, actual);
     let output = Command::new("bash")
@@ -25,6 +26,7 @@ pub(super) fn run(cluster: &Cluster, commands: &str, shown: &str, actual: &str) 
         .env("ROLLCALL_MQTT_URL", format!("mqtt://{}", addresses.mqtt))
         .envs([("ROLLCALL_USER", ADMIN.0), ("ROLLCALL_PASSWORD", ADMIN.1)])
         .output();
+
     let (code, text) = outcome(output);
     assert_eq!(code, Some(0), "{script}\n{text}");
 }

@@ -25,18 +25,22 @@ fn numbers(page: &Value) -> Vec<u64> {
 
 pub(super) fn messages_are_found_by_id_topic_time_and_condition(cluster: &Cluster) {
     assert_error(&api(cluster, 0, "GET", "messages", &Value::Null), 404, "history_off");
+
     put_everywhere(cluster, "history/default", &json!({"filters": ["log/#"]}));
     for number in 0..9 {
         let mut publisher = Client::clean(cluster, number as usize % 3, &format!("logger-{number}"));
         publisher.publish(reading(&format!("log/{}", number % 2), number, 10 * number as u32));
         publisher.publish(reading("unrecorded", 99, 0));
     }
+
     let all = await_list(cluster, "messages", "messages", 9);
     assert_eq!(numbers(&all), Vec::from_iter(0..9));
     assert_eq!(numbers(&get(cluster, 0, "messages?topic=%2B/1&where=payload.temp%3E30")), [5, 7]);
     assert_eq!(numbers(&get(cluster, 0, "messages?client_id=logger-3")), [3]);
+
     let at = |index: usize| &all["messages"][index]["at"];
     assert_eq!(numbers(&get(cluster, 2, &format!("messages?from={}&to={}", at(2), at(4)))), [2, 3, 4]);
+
     let first = get(cluster, 0, "messages?limit=5");
     let second = get(cluster, 2, &format!("messages?cursor={}", first["next"].as_str().unwrap()));
     assert_eq!(([numbers(&first), numbers(&second)].concat(), &second["next"]), (numbers(&all), &Value::Null));
@@ -55,10 +59,12 @@ pub(super) fn a_trace_shows_who_received_a_message_and_why_another_did_not(clust
     let _other = Client::clean(cluster, 0, "trace-other").subscribed("elsewhere", 1, &[]);
     Client::persistent(cluster, 0, "trace-offline").subscribed("log/#", 1, &[]).disconnect();
     Client::clean(cluster, 0, "tracer").publish(reading("log/traced", 1, 0).retained());
+
     for subscriber in [&mut clean, &mut stored] {
         assert_eq!(subscriber.take(1)[0].properties, Vec::<u8>::new(), "the id stays inside the broker");
     }
     assert_eq!(get(cluster, 0, "retained/log%2Ftraced").to_string().matches("user_properties").count(), 0);
+
     let found = await_list(cluster, "messages?topic=log/traced", "messages", 1);
     let id = found["messages"][0]["id"].as_str().unwrap();
     let trace = get(cluster, 0, &format!("messages/{id}/trace"));
@@ -66,6 +72,7 @@ pub(super) fn a_trace_shows_who_received_a_message_and_why_another_did_not(clust
         trace["recipients"].as_array().unwrap().iter().map(|one| json!([one["client_id"], one["result"]])).collect();
     assert_eq!(results, [json!(["trace-clean", "sent"]), json!(["trace-stored", "acknowledged"])]);
     assert_eq!((&trace["unanswered"], &trace["incomplete"]), (&json!([]), &json!([])));
+
     for (client_id, reason) in [
         ("trace-picky", "condition_not_met"),
         ("trace-other", "no_matching_subscription"),
@@ -81,12 +88,14 @@ pub(super) fn a_trace_shows_who_received_a_message_and_why_another_did_not(clust
 pub(super) fn connections_are_listed_with_the_time_online(cluster: &Cluster) {
     Client::clean(cluster, 0, "commuter").disconnect();
     drop(Client::clean(cluster, 2, "commuter"));
+
     let history = await_list(cluster, "clients/commuter/connections", "events", 4);
     let events = &history["events"];
     let time = |index: usize| history["events"][index]["timestamp"].as_u64().unwrap();
     assert_eq!((&events[1]["reason"], &events[2]["node"]), (&json!("normal"), &json!("n3")), "{history}");
     assert_ne!(events[3]["reason"], "normal");
     assert_eq!(history["online_ms"], time(1) - time(0) + time(3) - time(2), "{history}");
+
     let within = get(cluster, 0, &format!("clients/commuter/connections?from={}&to={}", time(2), time(3)));
     assert_eq!(within["online_share"], 1.0, "{within}");
 }

@@ -108,6 +108,7 @@ fn rules_feed_sinks_and_the_history_finds_messages_and_connections() {
     rules::wills_and_events_are_exported(&cluster);
     rules::rejected_records_become_dead_letters_that_can_be_retried_or_deleted(&cluster);
     rules::invalid_settings_are_rejected_and_secrets_are_not_returned(&cluster);
+
     spools::a_full_spool_rejects_or_slows_publishers_and_loses_nothing_acknowledged(&cluster);
     spools::a_sink_can_drop_instead_and_a_deleted_sink_leaves_no_backlog(&cluster);
     spools::the_dead_letters_of_one_device_leave_space_for_others(&cluster);

@@ -46,9 +46,11 @@ fn run_sink(cluster: &mut Cluster, target: &mut dyn Target) {
     let silence = Duration::from_secs(setting("ROLLCALL_SINK_SILENCE_S", 0));
     let limit = RECOVERY + Duration::from_millis(per_key * 5);
     connect(cluster, "out", r#"SELECT * FROM "out""#, &target.sink());
+
     let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
     let pace = &Pace::default();
     let nodes = &nodes;
+
     // Allows the next fifth of the messages, and returns once a tenth of that is acknowledged.
     let advance = |fifth: u64| {
         pace.allowed.store(per_key * (fifth + 1) / 5, Ordering::SeqCst);
@@ -57,6 +59,7 @@ fn run_sink(cluster: &mut Cluster, target: &mut dyn Target) {
             if acknowledged * 50 >= KEYS * per_key * (10 * fifth + 1) { Ok(()) } else { Err(acknowledged.to_string()) }
         });
     };
+
     let resends: BTreeMap<String, Resends> = thread::scope(|scope| {
         let _abort = AbortOnPanic(pace);
         let spawn = |index| {
@@ -66,13 +69,16 @@ fn run_sink(cluster: &mut Cluster, target: &mut dyn Target) {
             )
         };
         let publishers: Vec<_> = (0..KEYS).map(spawn).collect();
+
         advance(0);
         await_sink(cluster, "out", RECOVERY, |status| status["delivered"].as_u64() > Some(0));
         target.set_silent(true);
+
         let silent_since = Instant::now();
         advance(1);
         kill_leader(cluster);
         advance(2);
+
         let leader = inbox_leader(cluster);
         lose_disk(cluster, leader);
         await_sink(cluster, "out", silence + RECOVERY, |status| {
@@ -80,6 +86,7 @@ fn run_sink(cluster: &mut Cluster, target: &mut dyn Target) {
                 && status["oldest_pending_age_ms"].as_u64() > Some(1_000)
                 && silent_since.elapsed() >= silence
         });
+
         let before = get(cluster, 0, "sinks/out/status")["delivered"].as_u64();
         target.set_silent(false);
         await_sink(cluster, "out", RECOVERY, |status| status["delivered"].as_u64() > before);
@@ -87,8 +94,10 @@ fn run_sink(cluster: &mut Cluster, target: &mut dyn Target) {
         target.restart();
         advance(4);
         kill_leader(cluster);
+
         publishers.into_iter().map(|(key, publisher)| (key, publisher.join().unwrap())).collect()
     });
+
     let status = await_sink(cluster, "out", limit, |status| status["pending"] == 0);
     assert_eq!(status["delivered"], status["accepted"], "{status}");
     assert_complete_and_ordered(target.read(), &resends, per_key);
@@ -103,6 +112,7 @@ fn assert_complete_and_ordered(stored: Vec<Stored>, resends: &BTreeMap<String, R
             assert_eq!(first, (key, number), "two records have the same sequence number");
             continue;
         }
+
         let Resends { repeated, refused } = &resends[&key];
         let (numbers, highest) = seen.entry(key.clone()).or_default();
         if !numbers.insert(number) {
@@ -112,10 +122,12 @@ fn assert_complete_and_ordered(stored: Vec<Stored>, resends: &BTreeMap<String, R
             *highest = number;
         }
     }
+
     for key in resends.keys() {
         let missing: Vec<_> = (0..per_key).filter(|number| !seen[key].0.contains(number)).take(10).collect();
         assert_eq!(missing, [0; 0], "{key}: acknowledged messages are missing");
     }
+
     let acknowledged = KEYS * per_key;
     let resent = by_identity.len() as u64 - acknowledged;
     let duplicates = total - by_identity.len();
@@ -129,28 +141,34 @@ fn run_source(cluster: &mut Cluster, origin: &mut dyn Origin) {
     let collector = http_target();
     connect(cluster, "collector", r#"SELECT * FROM "in""#, &json!({"type": "http", "url": collector.url()}));
     put(cluster, "sources/in", &origin.source());
+
     let await_source = |cluster: &Cluster, state: &str| {
         deadline::until(&format!("the source is {state}"), RECOVERY, || {
             let status = get(cluster, 0, "sources/in/status");
             if status["state"] == state { Ok(()) } else { Err(status.to_string()) }
         });
     };
+
     let third = |part: u64| -> Vec<_> {
         let numbers = part * SOURCE_MESSAGES / 3..(part + 1) * SOURCE_MESSAGES / 3;
         numbers.flat_map(|number| (0..KEYS).map(move |index| (key(index), number))).collect()
     };
+
     await_source(cluster, "connected");
     origin.produce(&third(0));
     origin.set_silent(true);
     origin.produce(&third(1));
+
     let leader = inbox_leader(cluster);
     lose_disk(cluster, leader);
     await_source(cluster, "failing");
     origin.restart();
     origin.set_silent(false);
+
     await_source(cluster, "connected");
     origin.produce(&third(2));
     kill_leader(cluster);
+
     let mut next: BTreeMap<String, u64> = (0..KEYS).map(|index| (key(index), 0)).collect();
     deadline::until("every message has arrived", RECOVERY, || {
         for (key, number) in collector.take_accepted().iter().map(|request| publishers::parse(&request.body)) {
@@ -166,12 +184,15 @@ fn run_source(cluster: &mut Cluster, origin: &mut dyn Origin) {
 fn run_status_topic(cluster: &mut Cluster, kafka: &ProxiedKafka) {
     kafka.server.create_topic("device-status", 3, &["cleanup.policy=compact"]);
     examples::run(cluster, &examples::block("device-status.md", "sinks set"), KAFKA_OF_MANUAL, &kafka.server.address());
+
     let victim = inbox_leader(cluster);
     let ids = || (0..12).map(|index| (index, format!("car-{index}")));
     let mut devices: Vec<_> = ids().map(|(index, id)| Client::clean(cluster, index % 3, &id)).collect();
     cluster.nodes[victim].kill();
+
     let survivors = cluster.others(victim);
     devices.extend(ids().filter(|(index, _)| index % 2 == 0).map(|(_, id)| Client::clean(cluster, survivors[0], &id)));
+
     let expected: BTreeMap<_, _> = ids().map(|(index, id)| (id, index % 2 == 0 || index % 3 != victim)).collect();
     deadline::until("the topic has the status of every device", RECOVERY, || {
         let status = |value: Vec<u8>| serde_json::from_slice::<Value>(&value).unwrap()["online"].as_bool().unwrap();
@@ -192,10 +213,12 @@ fn run_two_way_bridge(cluster: &Cluster, mosquitto: &Mosquitto) {
     deadline::until("the source has subscribed", RECOVERY, || {
         Some(()).filter(|()| get(cluster, 0, "sources/down/status")["state"] == "connected").ok_or_else(String::new)
     });
+
     let mut here = Client::clean(cluster, 1, "here").subscribed("both", 1, &[]);
     let mut there = mosquitto.connect("there");
     here.publish(Publish::new("both", "from here").at(1, 1));
     await_sink(cluster, "up", WITHIN, |status| status["delivered"] == 1);
+
     // The source reads this after the echo of the first message.
     there.publish_acknowledged("both", b"from there", false).unwrap();
     assert_eq!(here.take(2).into_iter().map(|one| one.payload).collect::<Vec<_>>(), [&b"from here"[..], b"from there"]);
@@ -220,9 +243,11 @@ fn run_topic_examples(
 fn run_bridge_example(cluster: &Cluster, mosquitto: &Mosquitto) {
     let mut here = Client::clean(cluster, 0, "site-device").subscribed("down/1", 1, &[]);
     let mut there = mosquitto.connect("site-backend");
+
     // Retained, because the source subscribes later.
     there.publish_acknowledged("site7/down/1", b"welcome", true).unwrap();
     there.subscribe_at("site7/up/1", 1).unwrap();
+
     let address = mosquitto.link().address.to_string();
     examples::run(cluster, &examples::block("mqtt.md", "sinks set"), "127.0.0.1:1884", &address);
     assert!(next_packet(&mut there).body.ends_with(b"hello"));

@@ -30,6 +30,7 @@ impl Shared {
         let Some(micros) = (bytes * 1_000_000).checked_div(self.bytes_per_second.load(Ordering::SeqCst)) else {
             return;
         };
+
         let mut busy_until = self.busy_until[direction].lock().unwrap();
         let now = Instant::now();
         let end = busy_until.unwrap_or(now).max(now) + Duration::from_micros(micros);
@@ -57,9 +58,11 @@ impl Proxy {
                     let shared = shared.clone();
                     thread::spawn(move || copy(from, to, direction, &shared));
                 }
+
                 shared.streams.lock().unwrap().extend([client, server]);
             }
         });
+
         proxy
     }
 
@@ -108,7 +111,9 @@ fn copy(mut from: TcpStream, mut to: TcpStream, direction: usize, shared: &Share
         if direction == 1 && shared.cut_at.lock().unwrap().take_if(matches).is_some() {
             break;
         }
+
         has_lost_bytes |= shared.is_silent.load(Ordering::SeqCst);
+
         let forward = |chunk: &[u8]| {
             shared.carry(direction, chunk.len() as u64);
             to.write_all(chunk)
@@ -117,6 +122,7 @@ fn copy(mut from: TcpStream, mut to: TcpStream, direction: usize, shared: &Share
             break;
         }
     }
+
     if !shared.is_silent.load(Ordering::SeqCst) {
         let _ = to.shutdown(Shutdown::Both);
     }

@@ -66,6 +66,7 @@ pub(super) fn publish(
             deadline::pause();
             continue;
         };
+
         let mut sent = acknowledged;
         while acknowledged < count && pace.abort.load(Ordering::SeqCst) == 0 {
             let until = count.min(acknowledged + WINDOW).min(pace.allowed.load(Ordering::SeqCst)).max(sent);
@@ -74,10 +75,12 @@ pub(super) fn publish(
             if !bytes.is_empty() && connection.send(&bytes).is_err() {
                 break;
             }
+
             if sent == acknowledged {
                 deadline::pause();
                 continue;
             }
+
             let Arrival::Packet(reply) = connection.next(WITHIN) else { break };
             match reply.acknowledgement() {
                 Some((id, 0)) if id == packet_id(acknowledged) => acknowledged += 1,
@@ -88,9 +91,12 @@ pub(super) fn publish(
                 }
                 None => break,
             }
+
             pace.acknowledged.fetch_add(1, Ordering::SeqCst);
         }
+
         resends.repeated.extend(acknowledged..sent);
     }
+
     resends
 }

@@ -22,16 +22,19 @@ fn qos_2_reaches_each_subscription_and_a_further_sink_exactly_once() {
     let sink = |topic: &str, enabled: bool, ordered: bool| json!({"type": "republish", "topic": topic, "value": "${payload.n}", "qos": 2, "ordered": ordered, "enabled": enabled});
     connect(&cluster, "first", "FOREACH payload.list DO item AS n FROM 'in'", &sink("out", false, false));
     connect(&cluster, "further", "SELECT payload AS n FROM 'out'", &sink("end", false, true));
+
     let expected = Vec::from_iter(0..TOTAL);
     for (index, list) in expected.chunks(MESSAGES_EACH).enumerate() {
         let message = Publish::new("in", json!({"list": list}).to_string()).at(1, 1);
         Client::clean(&cluster, 0, &format!("meter-{index}")).publish(message);
     }
+
     let leader = inbox_leader(&cluster);
     let survivors = [1, 2].map(|step| (leader + step) % 3);
     let mut plain =
         [Client::clean(&cluster, survivors[0], "clean"), Client::persistent(&cluster, survivors[1], "persistent")]
             .map(|client| client.subscribed("out", 2, &[]));
+
     let shared = [
         survivors.map(|place| Client::clean(&cluster, place, &format!("a{place}")).subscribed("$share/a/out", 2, &[])),
         survivors
@@ -57,6 +60,7 @@ fn qos_2_reaches_each_subscription_and_a_further_sink_exactly_once() {
             received.extend(members.iter_mut().flat_map(|member| numbers(member, 0)));
             (received.len() >= TOTAL).then_some(()).ok_or_else(|| received.len().to_string())
         });
+
         received.sort_unstable();
         assert_eq!(received, expected);
     }

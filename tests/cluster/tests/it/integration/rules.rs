@@ -22,16 +22,19 @@ pub(super) fn a_statement_selects_and_reshapes_messages(cluster: &Cluster) {
     let sql = r#"SELECT payload.temp AS t, clientid, username FROM "sensors/#" WHERE payload.temp > 30"#;
     connect(cluster, "hot", sql, &json!({"type": "http", "url": hot.url(), "headers": {"X-Id": "${clientid}"}}));
     connect(cluster, "raw", "select * from 'sensors/raw';", &json!({"type": "http", "url": raw.url()}));
+
     let binary: Vec<u8> = (0..=255).cycle().take(100_000).collect();
     let mut sensor = Client::clean(cluster, 1, "sensor\r\nx-injected: 1");
     sensor.publish(reading("sensors/1", 1, 21));
     sensor.publish(Publish::new("sensors/raw", &binary).at(1, 1));
     sensor.send(&reading("sensors/1", 2, 35).at(0, 0));
+
     let [hot] = &take(&hot, 1)[..] else { panic!("too many requests") };
     assert_eq!(json_body(hot), json!({"t": 35, "clientid": "sensor\r\nx-injected: 1", "username": USER.0}));
     assert_eq!(hot.headers["x-id"], "sensor%0D%0Ax-injected:%201");
     assert!(!hot.headers.contains_key("x-injected"));
     assert_eq!(take(&raw, 1)[0].body, binary);
+
     await_sink(cluster, "hot", WITHIN, |status| status["delivered"] == 1 && status["state"] == "connected");
 
     let test = |payload| {
@@ -46,20 +49,25 @@ pub(super) fn a_statement_selects_and_reshapes_messages(cluster: &Cluster) {
 pub(super) fn statements_of_other_products_run_and_report_their_errors(cluster: &Cluster) {
     let target = http_target();
     connect(cluster, "dialect", "SELECT * FROM 'unused'", &json!({"type": "http", "url": target.url()}));
+
     let replace = |dialect: &str, sql: &str| {
         put_everywhere(cluster, "rules/dialect", &json!({"sql": sql, "dialect": dialect, "sinks": ["dialect"]}))
     };
     let sql = r#"FOREACH payload.all DO nth(2, tokens(topic, '/')) AS meter, 10 div item AS n FROM "meters/+""#;
     replace("emqx", sql);
+
     let mut meter = Client::clean(cluster, 1, "meter");
     meter.publish(Publish::new("meters/7", br#"{"all":[1,0]}"#).at(1, 1));
     meter.publish(Publish::new("meters/7", br#"{"all":[2,5]}"#).at(1, 2));
+
     let records = [json!({"meter": "7", "n": 5}), json!({"meter": "7", "n": 2})];
     assert_eq!(take(&target, 2).iter().map(json_body).collect::<Vec<_>>(), records);
+
     await_sink(cluster, "dialect", WITHIN, |status| status["dead"] == 1);
     let counters = get(cluster, 1, "rule-counters");
     let own = counters["rules"].as_array().unwrap().iter().find(|rule| rule["name"] == "dialect").unwrap();
     assert_eq!((&own["failed"], &own["last_error"]), (&json!(1), &json!("`div` failed: division by zero")));
+
     let test = ["rules", "test", sql, "--dialect", "emqx", "--topic", "meters/7", "--payload", r#"{"all":[2,5]}"#];
     assert_eq!(
         outcome(cli(cluster, (2, ADMIN), &test).output()),
@@ -74,6 +82,7 @@ pub(super) fn statements_of_other_products_run_and_report_their_errors(cluster: 
 pub(super) fn a_repeated_qos_2_publish_is_exported_once(cluster: &Cluster) {
     let target = http_target();
     connect(cluster, "once", r#"SELECT * FROM "once""#, &json!({"type": "http", "url": target.url()}));
+
     for (place, payload, packet_id) in [(0, "first", 1), (1, "first", 1), (2, "second", 2)] {
         let (mut publisher, _) = arrive(cluster, place, &persistent(Version::V5, "exactly-once"));
         publisher.send_publish("once", payload.as_bytes(), 2, packet_id).unwrap();
@@ -86,16 +95,20 @@ pub(super) fn wills_and_events_are_exported(cluster: &Cluster) {
     let target = http_target();
     let sql = r#"SELECT topic, reason FROM "$events/#", "goodbye" WHERE clientid = 'mortal'"#;
     connect(cluster, "events", sql, &json!({"type": "http", "url": target.url()}));
+
     let connect = user_connect(Version::V5, "mortal").will("goodbye", "bye", 0, false);
     drop(Client::connect(cluster, 2, &connect).subscribed("news", 0, &[]));
+
     let mut topics: Vec<_> = take(&target, 4)
         .iter()
         .map(json_body)
         .map(|one| (one["topic"].to_string(), one["reason"].is_string()))
         .collect();
     topics.retain(|(topic, _)| !topic.contains("session_"));
+
     let wanted = [("$events/client_connected", false), ("$events/client_disconnected", true), ("goodbye", false)];
     assert!(topics.iter().all(|one| wanted.contains(&(one.0.trim_matches('"'), one.1))), "{topics:?}");
+
     // With the subscription and the end of the session.
     await_sink(cluster, "events", WITHIN, |status| status["delivered"] == 5 && status["pending"] == 0);
 }
@@ -152,16 +165,21 @@ pub(super) fn invalid_settings_are_rejected_and_secrets_are_not_returned(cluster
     ] {
         assert_error(&api(cluster, 0, "PUT", path, &body), status, text);
     }
+
     put(cluster, "sinks/moved", &json!({"type": "http", "url": url, "token": "t", "enabled": false}));
     let basic = json!({"type": "http", "url": url, "username": "u", "enabled": false});
     assert_error(&api(cluster, 0, "PUT", "sinks/moved", &basic), 422, "unless the body removes them");
+
     let moved = json!({"type": "mqtt", "url": "mqtt://127.0.0.1:1", "enabled": false});
     assert_eq!(json_of(&api(cluster, 0, "PUT", "sinks/moved", &moved))["warnings"][0]["code"], "secrets_not_kept");
+
     put(cluster, "sources/pinned", &json!({"type": "mqtt", "url": moved["url"], "filters": ["a"], "enabled": false}));
     assert!(get(cluster, 0, "sources/pinned")["client_id"].as_str().unwrap().ends_with("-pinned-source"));
     assert_error(&api(cluster, 0, "DELETE", "sinks/hot", &Value::Null), 409, "rules/hot");
+
     put(cluster, "rules/test", &json!({"sql": "SELECT * FROM 'a'", "sinks": ["hot"]}));
     let stored = api(cluster, 0, "PUT", "sinks/down", &json!({"type": "http", "url": url, "token": "hunter2"}));
     assert!(json_of(&stored)["mode"] == "binary" && !stored.text().contains("hunter2"), "{}", stored.text());
+
     await_sink(cluster, "down", WITHIN, |status| status["state"] == "failing" && status["error"].is_string());
 }

@@ -56,14 +56,18 @@ pub(super) fn a_full_spool_rejects_or_slows_publishers_and_loses_nothing_acknowl
 pub(super) fn a_sink_can_drop_instead_and_a_deleted_sink_leaves_no_backlog(cluster: &Cluster) {
     let sink = json!({"type": "http", "url": "http://127.0.0.1:1/", "spool_bytes_max": SMALL_SPOOL_BYTES, "when_full": "drop"});
     connect(cluster, "lossy", r#"SELECT * FROM "lossy""#, &sink);
+
     let (mut publisher, _) = arrive(cluster, 1, &user_connect(Version::V5, "dropper"));
     assert!((0..150).all(|number| publish(&mut publisher, "lossy", number) < 0x80));
+
     await_sink(cluster, "lossy", WITHIN, |status| {
         status["accepted"] == 150 && status["dropped"]["spool_full"].as_u64() > Some(49)
     });
+
     for path in ["rules/lossy", "sinks/lossy"] {
         assert_eq!(api(cluster, 0, "DELETE", path, &Value::Null).status, 204);
     }
+
     // At once, before any leader can have noticed the deletion.
     put(cluster, "sinks/lossy", &sink);
     await_sink(cluster, "lossy", WITHIN, |status| status["accepted"] == 0);
@@ -72,16 +76,20 @@ pub(super) fn a_sink_can_drop_instead_and_a_deleted_sink_leaves_no_backlog(clust
 pub(super) fn the_dead_letters_of_one_device_leave_space_for_others(cluster: &Cluster) {
     let target = http_target();
     target.respond_with(|_| Some(400));
+
     let sink = json!({"type": "http", "url": target.url(), "spool_bytes_max": SMALL_SPOOL_BYTES});
     connect(cluster, "strict", r#"SELECT * FROM "strict""#, &sink);
+
     let [mut faulty, mut healthy] =
         ["faulty", "healthy"].map(|id| arrive(cluster, 0, &user_connect(Version::V5, id)).0);
     assert!(faulty.publish_acknowledged("strict", &padded(0, SMALL_SPOOL_BYTES * 3 / 4), false).unwrap() < 0x80);
+
     await_sink(cluster, "strict", WITHIN, |status| status["dead"] == 1 && status["spool_full"] == true);
     target.respond_with(|_| Some(200));
     assert_eq!(publish(&mut faulty, "strict", 1), QUOTA_EXCEEDED);
     assert!(publish(&mut healthy, "strict", 2) < 0x80);
     assert!(api(cluster, 0, "DELETE", "sinks/strict/dead-letters", &Value::Null).status < 300);
+
     await_sink(cluster, "strict", WITHIN, |status| status["delivered"] == 1 && status["spool_full"] == false);
 }
 
@@ -97,12 +105,14 @@ fn spool_bytes(cluster: &Cluster, place: usize) -> u64 {
 /// Fills a disabled sink with more than two snapshots' worth of records, so that its start is no longer in the log.
 fn fill(cluster: &Cluster, target: &HttpTarget) -> usize {
     const COUNT: usize = 160;
+
     connect(
         cluster,
         "later",
         r#"SELECT * FROM "later""#,
         &json!({"type": "http", "url": target.url(), "enabled": false}),
     );
+
     let mut publisher = Client::clean(cluster, 0, "hoarder");
     (0..COUNT).for_each(|number| publisher.publish(Publish::new("later", padded(number, 500_000)).at(1, 1)));
     COUNT
@@ -121,10 +131,13 @@ fn a_backlog_survives_replacing_every_disk_is_repaired_and_frees_its_space() {
     let mut cluster = start(Options::alone("saturates the disk with a backlog"));
     let target = http_target();
     let count = fill(&cluster, &target);
+
     for place in 0..3 {
         lose_disk(&mut cluster, place);
     }
+
     subscribed(&cluster, 1, &user_connect(Version::V5, "unaffected"), "other", 1);
+
     // Each replica loses other files, so the leader must repair its own whichever it is.
     for place in 0..3 {
         let is_chosen =
@@ -135,8 +148,10 @@ fn a_backlog_survives_replacing_every_disk_is_repaired_and_frees_its_space() {
         }
     }
     assert!(spool_bytes(&cluster, inbox_leader(&cluster)) > 10 * SEGMENT_BYTES);
+
     drain(&cluster, &target, count);
     assert_logged(&cluster, "repairing a spool from another replica");
+
     deadline::until("every node frees the space", WITHIN, || {
         let sizes = [0, 1, 2].map(|place| spool_bytes(&cluster, place));
         if sizes.iter().all(|bytes| *bytes <= SEGMENT_BYTES) { Ok(()) } else { Err(format!("{sizes:?}")) }
@@ -148,9 +163,11 @@ fn a_backlog_survives_a_power_loss_of_all_nodes() {
     if !has_disks("a power loss with a backlog") {
         return;
     }
+
     let mut cluster = Cluster::on_disks(Options::default());
     let target = http_target();
     let count = fill(&cluster, &target);
+
     cluster.disks.iter().for_each(|disk| disk.cut_power());
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.disks.iter().for_each(|disk| disk.restore_power());

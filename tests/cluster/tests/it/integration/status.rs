@@ -31,6 +31,7 @@ pub(super) fn compare(cluster: &Cluster, place: usize, exported: &Statuses) -> R
             }
         }
     }
+
     Ok(exported.values().filter(|record| record["online"] == true).count())
 }
 
@@ -106,14 +107,18 @@ fn retried_and_dropped_events_are_followed_by_the_current_status() {
     put(&cluster, "rules/filler", &json!({"sql": "SELECT * FROM \"filler\"", "sinks": ["status"]}));
     await_sink(&cluster, "status", WITHIN, |status| status["state"] == "disabled");
     consumer.target.respond_with(|_| Some(503));
+
     let filler = json!({"filler": "x".repeat(100_000)}).to_string();
     assert_eq!(early[0].publish_acknowledged("filler", filler.as_bytes(), false), Ok(0));
+
     let _late = devices(&cluster, "late");
     drop(early);
+
     let status = await_sink(&cluster, "status", WITHIN, |status| {
         status["dropped"]["spool_full"].as_u64().unwrap() + status["pending"].as_u64().unwrap() >= 15
     });
     assert_ne!(status["dropped"]["spool_full"], 0);
+
     consumer.target.respond_with(|_| Some(200));
     put(&cluster, "sinks/status", &consumer.sink(true));
     consumer.await_equal(&cluster, 10);
@@ -150,6 +155,7 @@ fn a_sink_with_only_connects_gets_the_online_clients_on_request() {
     early.truncate(4);
     consumer.await_equal(&cluster, 4);
     consumer.statuses.clear();
+
     let sql = "SELECT online, epoch FROM '$events/client_connected' WHERE clientid LIKE 'early%'";
     connect(&cluster, "connects", sql, &consumer.sink(true));
     run(&cluster, 0, &["sinks", "resync", "connects"]);
@@ -161,6 +167,7 @@ fn an_initial_load_runs_when_it_is_turned_on_and_for_a_new_rule_or_target() {
     let (cluster, mut consumer) = start_with_consumer();
     let _devices = (devices(&cluster, "a"), devices(&cluster, "b"));
     consumer.await_equal(&cluster, 20);
+
     let sink = |target: &HttpTarget| json!({"type": "http", "url": target.url(), "initial_load": true});
     let assert_loads = |consumer: &mut Consumer, path: &str, body: Value, clients: usize| {
         consumer.statuses.clear();
@@ -168,9 +175,11 @@ fn an_initial_load_runs_when_it_is_turned_on_and_for_a_new_rule_or_target() {
         await_sink(&cluster, "status", WITHIN, |status| status["loading"] == false && status["pending"] == 0);
         assert_eq!(consumer.compare(&cluster), Ok(clients), "{body}");
     };
+
     let mut other = Consumer { target: http_target(), statuses: Statuses::new() };
     let first = sink(&consumer.target);
     let second = sink(&other.target);
+
     let rule = json!({"sql": format!("{STATUS_SQL} WHERE clientid LIKE 'a%'"), "sinks": ["status"]});
     assert_loads(&mut consumer, "sinks/status", first.clone(), 20);
     assert_loads(&mut consumer, "sinks/status", first, 0);
@@ -210,17 +219,22 @@ fn a_restored_copy_sends_nothing_until_its_sink_is_enabled_and_then_corrects_eve
 fn a_will_whose_records_exceed_a_log_entry_does_not_stop_later_events() {
     let (cluster, mut consumer) = start_with_consumer();
     put(&cluster, "sinks/wills", &json!({"type": "http", "url": consumer.target.url()}));
+
     let outputs = ["a", "b", "c", "d", "e"].map(|name| format!("user_properties AS {name}")).join(", ");
     put(&cluster, "rules/wills", &json!({"sql": format!("SELECT {outputs} FROM \"gone\""), "sinks": ["wills"]}));
+
     // JSON needs six bytes for each of these characters.
     let value = "\u{1}".repeat(60_000);
     let large: Vec<u8> = (0..15).flat_map(|number| properties::user(&format!("p{number}"), &value)).collect();
     drop(cluster.connect_as(0, &user_connect(Version::V5, "large").will("gone", "", 1, false).will_properties(&large)));
     cluster.wait_online(&[0], "large", false, WITHIN);
+
     let _again = cluster.connect(0, "large");
     consumer.await_equal(&cluster, 1);
+
     let status = await_sink(&cluster, "wills", WITHIN, |status| status["dead"] == 1);
     assert_eq!(status["accepted"], 1);
+
     let letters = get(&cluster, 0, "sinks/wills/dead-letters");
     assert!(letters["dead_letters"][0]["reason"].as_str().unwrap().contains("select fewer fields"));
 }

@@ -229,6 +229,7 @@ pub(super) struct Mosquitto {
 impl Mosquitto {
     pub(super) fn start(test: &str) -> Option<Self> {
         tools::available(test, "the package mosquitto", tools::program("mosquitto")).then_some(())?;
+
         let folder = tempfile::tempdir().unwrap();
         let address = SocketAddr::from(([127, 0, 0, 1], ports::free()));
         let config = format!(
@@ -238,6 +239,7 @@ impl Mosquitto {
             folder.path().display()
         );
         std::fs::write(folder.path().join("mosquitto.conf"), config).unwrap();
+
         let proxy = Proxy::start(loopback(), address.to_string());
         let process = spawn_mosquitto(&folder);
         let mosquitto = Mosquitto { proxy, address, process, folder };
@@ -290,16 +292,19 @@ impl Target for Mosquitto {
     fn read(&mut self) -> Vec<Stored> {
         let sentinel = user_connect(Version::V5, "sentinel").account(None, None);
         Connection::connect(self.address, &sentinel).unwrap().0.publish_acknowledged("out", b"", false).unwrap();
+
         let mut collector = self.connect("collector");
         let mut all = Vec::new();
         loop {
             let packet = next_packet(&mut collector);
             collector.answer(&packet).unwrap();
+
             let message = Publish::read(Version::V5, packet.first, &packet.body).unwrap();
             if message.payload.is_empty() {
                 collector.disconnect().unwrap();
                 return all;
             }
+
             let user = properties::user_pairs(&message.properties);
             let property = |name| user.iter().find(|(key, _)| *key == name).unwrap().1;
             all.push(Stored::new(&message.payload, property("rollcall-stream"), property("rollcall-sequence"), None));

@@ -27,6 +27,7 @@ fn assert_heard(id: &str, lines: &str) {
         let topic = topic.strip_prefix(id).unwrap_or_else(|| panic!("{line:?} among {lines}"));
         heard.entry(topic).or_default().push(rest);
     }
+
     let numbers = |qos: usize| (0..NUMBERS).map(|number| format!("{qos} 0 {number}")).collect::<Vec<_>>();
     let at_1 = numbers(1);
     let at_2 = numbers(2);
@@ -44,6 +45,7 @@ fn messages_of_mosquitto_clients_keep_their_qos_retained_ones_and_wills_included
     if !tools::available(scenario, "the package mosquitto-clients", tools::program("mosquitto_sub")) {
         return;
     }
+
     let at = |place: usize| cluster.nodes[place].addresses.mqtt;
     for version in ["mqttv31", "mqttv311", "mqttv5"] {
         let id = format!("mosquitto-{version}");
@@ -138,6 +140,7 @@ fn messages_of_paho_for_python_keep_their_qos_retained_ones_and_wills_included(c
     if !tools::available("messages of paho for Python", need, python.is_some()) {
         return;
     }
+
     for version in ["3", "5"] {
         let mut command = Command::new(python.as_ref().unwrap());
         command.args(["-c", PAHO]);
@@ -189,6 +192,7 @@ fn messages_of_mqtt_js_keep_their_qos_retained_ones_and_wills_included(cluster: 
     if !tools::available("messages of MQTT.js", need, modules.is_some()) {
         return;
     }
+
     for version in ["3", "5"] {
         let mut command = Command::new("node");
         command.args(["-e", MQTT_JS]).arg(modules.as_ref().unwrap());
@@ -257,8 +261,10 @@ fn messages_of_rumqttc_keep_their_qos_retained_ones_and_wills_included(cluster: 
         let topic = |publish: &rumqttc::Publish| publish.topic.clone();
         rumqttc_hears!(cluster, "rumqttc-3", rumqttc, rumqttc::Packet, rumqttc::QoS, will, topic);
     }
+
     {
         use rumqttc::v5::mqttbytes::{QoS, v5};
+
         let will = v5::LastWill::new("rumqttc-5/will", "gone", QoS::ExactlyOnce, false, None);
         let topic = |publish: &v5::Publish| String::from_utf8_lossy(&publish.topic).into_owned();
         rumqttc_hears!(

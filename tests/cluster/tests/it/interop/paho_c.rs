@@ -27,11 +27,14 @@ fn expected(id: &str) -> Heard {
             expected.insert((subscribed, format!("{id}/{last}")), lines.collect());
         };
         comes("kept", 1, 1, vec!["kept".to_owned()]);
+
         for published in QOS {
             comes(&published.to_string(), published, 0, (0..NUMBERS).map(|number| number.to_string()).collect());
         }
+
         comes("will", 2, 0, vec!["gone".to_owned()]);
     }
+
     expected
 }
 
@@ -63,6 +66,7 @@ fn messages_of_paho_for_c_keep_their_qos_retained_ones_and_wills_included() {
             let to = cluster.nodes[place].addresses.mqtt;
             command.arg(to.ip().to_string()).arg(to.port().to_string());
         }
+
         let lines = output_of(command.args([&id, version, USER.0, USER.1, &NUMBERS.to_string()]));
         assert_eq!(heard(&lines), expected(&id), "{id}");
     }

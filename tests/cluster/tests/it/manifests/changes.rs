@@ -37,12 +37,15 @@ impl World {
     fn a_wrong_file_names_its_line_and_changes_nothing(&self) {
         let before = recorded_changes(&self.cluster, 0);
         self.checkout.write("wrong.toml", "\u{feff}[rules.bad]\r\nsql = 'SELECT * FROM \"a\"'\r\nsinks = ['none']\r\n");
+
         let error = self.apply(0, "cluster.toml wrong.toml", 1);
         assert!(error.contains("wrong.toml:3: rules.bad: "), "{error}");
         assert_eq!(self.apply(1, "cluster.toml wrong.toml --dry-run", 1), error);
         assert!(self.apply(2, "cluster.toml --prune", 1).contains("the last administrator"));
+
         let preview = self.apply(0, "cluster.toml --dry-run", 0);
         assert_eq!(recorded_changes(&self.cluster, 0), before);
+
         let applied = self.apply(0, "cluster.toml", 0);
         assert_eq!(
             preview
@@ -66,10 +69,12 @@ impl World {
             "paused.toml",
             &format!("[sinks.hook]\ntype = 'http'\nurl = '{}'\nenabled = false", self.target.url()),
         );
+
         self.target.respond_with(|_| Some(503));
         self.apply(0, "paused.toml", 0);
         self.publish(0);
         self.checkout.write("none.toml", "[sinks]");
+
         assert!(self.apply(0, "--prune none.toml", 1).contains("add an empty [rules]"));
         assert!(
             self.apply(0, "none.toml --prune=rules,sinks", 1)
@@ -87,6 +92,7 @@ impl World {
             self.checkout.write("policies.toml", &format!("policies = [{}, {}]", policy("allow"), policy("deny")));
             self.apply(node, "policies.toml --prune=policies", 0);
         };
+
         let mut publishers = ALL.map(|node| self.cluster.connect(node, &format!("steady{node}")));
         let before = recorded_changes(&self.cluster, 0).len();
         std::thread::scope(|scope| {
@@ -97,6 +103,7 @@ impl World {
                 }
             }
         });
+
         assert_eq!(recorded_changes(&self.cluster, 0).len(), before + ALL.len());
     }
 
@@ -122,13 +129,17 @@ impl World {
     fn the_caller_changes_its_own_password_during_an_election(&mut self) {
         let user = "{ role = 'admin', password.from_env = 'TRUCK_PASSWORD' }";
         self.checkout.write("users.toml", &format!("[users]\nadmin0 = {user}\nsecond = {user}"));
+
         let leader = self.cluster.leader();
         self.cluster.nodes[leader].kill();
+
         let node = self.cluster.others(leader)[0];
         assert!(self.apply(node, "users.toml --prune=users", 0).contains("1 created, 1 updated, 4 deleted"));
+
         let mut again = self.checkout.command(&self.cluster, node, "apply users.toml");
         assert!(finish(&mut again, 1).contains("401"));
         assert_eq!(finish(again.env("ROLLCALL_PASSWORD", "hidden-truck"), 0), "no changes\n");
+
         self.the_response_to_a_change_of_the_own_password_is_lost(node);
         self.the_response_to_the_own_demotion_is_lost(node);
     }
@@ -141,6 +152,7 @@ fn a_serving_cluster_follows_its_manifest() {
     let mut world = World { cluster, checkout: Checkout::new(), target };
     world.a_wrong_file_names_its_line_and_changes_nothing();
     world.a_changed_secret_takes_effect();
+
     world.a_prune_keeps_undelivered_records();
     world.no_publish_is_denied_while_policies_are_replaced();
     world.the_caller_changes_its_own_password_during_an_election();

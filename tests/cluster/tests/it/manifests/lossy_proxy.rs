@@ -27,6 +27,7 @@ pub(super) fn start(admin: SocketAddr) -> (String, Arc<AtomicUsize>) {
             copy_while(&node, &client, move |_| seen.load(Ordering::SeqCst) != 1);
         }
     });
+
     proxy
 }
 

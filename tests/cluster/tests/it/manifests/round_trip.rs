@@ -35,8 +35,10 @@ fn an_export_recreates_its_cluster_and_a_second_apply_changes_nothing() {
     let names = || (0..users).map(|number| format!("device{number}"));
     let entries: Vec<_> = names().map(|name| format!("{name} = {{}}")).collect();
     checkout.write("more.toml", &format!("{OTHER_KINDS}[users]\n{}", entries.join("\n")));
+
     let rows: Vec<_> = names().chain(["truck".to_owned()]).map(|name| format!("{name},hidden-{name}")).collect();
     checkout.write("passwords.csv", &format!("username,password\n{}", rows.join("\n")));
+
     let apply = |cluster: &Cluster, node: usize, line: &str| {
         let mut command = checkout.command(cluster, node, line);
         let began = Instant::now();
@@ -46,6 +48,7 @@ fn an_export_recreates_its_cluster_and_a_second_apply_changes_nothing() {
         command.env("SINKS_HOOK_URL", format!("http://{}/hidden", cluster.nodes[0].addresses.http));
         (finish(&mut command, 0), began.elapsed())
     };
+
     let export = |cluster: &Cluster, node: usize| {
         checkout.export(cluster, node).replace(&cluster.nodes[0].addresses.http.to_string(), "HOST")
     };
@@ -60,17 +63,21 @@ fn an_export_recreates_its_cluster_and_a_second_apply_changes_nothing() {
     let copy = Cluster::beside_others();
     let line = "apply exported.toml --prune --passwords passwords.csv";
     let (_, first) = apply(&copy, 0, line);
+
     for node in ALL {
         assert_eq!(export(&copy, node), exported);
     }
+
     let mut devices = ALL.map(|node| {
         let name = format!("device{}", (users - 1) * node / 2);
         copy.connect_as(node, &account_connect((&name, &format!("hidden-{name}")), Version::V5, &name))
     });
+
     let changes = recorded_changes(&copy, 1);
     let (output, second) = apply(&copy, 1, line);
     println!("{users} users: first apply {first:.1?}, second {second:.1?}, without passwords {without_passwords:.1?}");
     assert!(output.starts_with("no changes") && second < SECOND_APPLY_TIME_MAX, "{output}");
     assert_eq!(recorded_changes(&copy, 1), changes);
+
     devices.iter_mut().for_each(|device| device.ping().unwrap());
 }

@@ -37,6 +37,7 @@ fn assert_hears_each_once(subscriber: &mut Subscriber) {
         assert_eq!(String::from_utf8_lossy(&delivered.payload), number.to_string());
         assert_eq!((delivered.qos, delivered.dup, delivered.retain), ((*qos).min(1), false, false));
     }
+
     connection.send(&[0xc0, 0]).unwrap();
     match connection.next(ARRIVES_WITHIN) {
         Arrival::Packet(packet) if packet.kind() == kind::PINGRESP => {}
@@ -58,8 +59,10 @@ fn every_subscriber_of_one_topic_gets_each_message_once() {
                 scope.spawn(move || share.map(|number| subscribed(cluster, number)).collect())
             })
             .collect();
+
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
+
     assert_eq!(subscribers.iter().map(Vec::len).sum::<usize>(), count);
     let connected = began.elapsed();
 
@@ -68,11 +71,13 @@ fn every_subscriber_of_one_topic_gets_each_message_once() {
         for share in &mut subscribers {
             scope.spawn(|| share.iter_mut().for_each(assert_hears_each_once));
         }
+
         let mut publisher = cluster.connect(0, "speaker");
         for number in 0..MESSAGES {
             let code = publisher.publish_acknowledged(TOPIC, number.to_string().as_bytes(), false);
             assert_eq!(code, Ok(0), "{number}");
         }
+
         began.elapsed()
     });
     println!(

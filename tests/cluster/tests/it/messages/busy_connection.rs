@@ -36,6 +36,7 @@ impl Busy<'_> {
     /// Fills the caches, and keeps publishing on another topic until the change is acknowledged.
     fn during<T: Send>(&mut self, change: impl FnOnce(&Cluster) -> T + Send) -> T {
         self.publish(WARM_UP).unwrap();
+
         let cluster = self.cluster;
         let burst = Publish::new("noise", "").bytes(Version::V5).repeat(10);
         let (done, result) = mpsc::channel();
@@ -104,6 +105,7 @@ fn subscriptions(busy: &mut Busy<'_>) {
 fn recording(busy: &mut Busy<'_>, path: &str, body: &Value, mut recorded: impl FnMut() -> String) {
     busy.put(path, body);
     busy.publish("after-adding").unwrap();
+
     let mut await_both = |payload| {
         deadline::until(&format!("{path} records {payload}"), WITHIN, || {
             let records = recorded();
@@ -111,6 +113,7 @@ fn recording(busy: &mut Busy<'_>, path: &str, body: &Value, mut recorded: impl F
             if records.matches(payload).count() >= 2 { Ok(()) } else { Err(records) }
         });
     };
+
     await_both("after-adding");
     busy.delete(path);
     busy.publish("after-removing").unwrap();
@@ -124,6 +127,7 @@ fn rule(busy: &mut Busy<'_>) {
     let target = HttpTarget::start(Ipv4Addr::LOCALHOST.into());
     let mut bodies = String::new();
     put_rule(busy.cluster, "sinks/target", &json!({"type": "http", "url": target.url()}));
+
     let rule = json!({"sql": format!("SELECT payload FROM \"{TOPIC}\""), "sinks": ["target"]});
     recording(busy, "rules/export", &rule, || {
         bodies.extend(target.take_accepted().iter().map(|request| String::from_utf8_lossy(&request.body)));
@@ -146,6 +150,7 @@ fn packet_trace(busy: &mut Busy<'_>) {
         assert_eq!(lines.next().unwrap(), "HTTP/1.0 200 OK");
         lines
     });
+
     busy.publish("traced").unwrap();
     assert_eq!(lines.filter(|line| line.contains(r#""payload":"traced""#)).take(2).count(), 2);
 }
@@ -166,6 +171,7 @@ fn policies(busy: &mut Busy<'_>, subscriber: &mut Client) {
             json!({"set": [{"name": "deny", "effect": "deny", "actions": [action], "resources": [TOPIC]}], "place": 0});
         assert_eq!(busy.during(|cluster| api(cluster, 0, "POST", "policy-changes", &deny).status), 200);
         assert_eq!(busy.publish("denied").unwrap() == NOT_AUTHORIZED, action == "pub");
+
         busy.delete("policies/deny");
         assert_eq!(busy.publish(action), Ok(0));
         assert_receives(subscriber, &[action; 2]);
@@ -175,11 +181,14 @@ fn policies(busy: &mut Busy<'_>, subscriber: &mut Client) {
 fn block_rule(busy: &mut Busy<'_>, subscriber: &mut Client) {
     busy.put("block-rules/busy", &json!({"kind": "client_id", "include": PUBLISHER}));
     busy.publish("blocked").unwrap_err();
+
     let address = busy.cluster.nodes[0].addresses.mqtt;
     let connect = user_connect(Version::V5, PUBLISHER);
     assert_eq!(Connection::connect(address, &connect).err(), Some(Refused::Code(BANNED)));
+
     delete(busy.cluster, "block-rules/busy");
     assert_ne!(Connection::connect(address, &connect).err(), Some(Refused::Code(BANNED)));
+
     busy.connection = arrive(busy.cluster, 0, &connect).0;
     assert_eq!(busy.publish("unblocked"), Ok(0));
     assert_receives(subscriber, &["unblocked"; 2]);
@@ -195,6 +204,7 @@ fn every_change_applies_to_the_next_message_of_a_busy_connection() {
     rule(busy);
     message_trace(busy);
     packet_trace(busy);
+
     let subscriber = &mut Client::clean(&cluster, 0, "observer").subscribed(TOPIC, 1, &[]);
     enhancement_rule(busy, subscriber);
     policies(busy, subscriber);

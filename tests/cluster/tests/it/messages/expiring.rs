@@ -32,13 +32,16 @@ fn lasting(id: &str, session_expiry_s: u32) -> Connect {
 fn a_will_that_waits_is_cancelled_by_a_return_to_any_node(cluster: &Cluster) {
     let mut watcher = cluster.connect(2, "watcher");
     watcher.subscribe("wills/#").unwrap();
+
     let ids = ["returns-here", "returns-there", "stays-away"];
     let left = ids.map(|id| leaving(cluster, 0, id, 60));
     let lost = Instant::now();
     drop(left);
+
     for id in ids {
         cluster.wait_online(&[0, 1, 2], id, false, DELAY / 2);
     }
+
     let back = [returns(cluster, 0, ids[0]), returns(cluster, 1, ids[1])];
     assert!(lost.elapsed() < DELAY, "too late to cancel anything");
     assert!(back.iter().all(|(_, present)| *present));
@@ -51,22 +54,27 @@ fn a_will_that_waits_is_cancelled_by_a_return_to_any_node(cluster: &Cluster) {
 fn a_session_ends_when_its_time_is_over_and_its_will_with_it(cluster: &Cluster) {
     let mut watcher = cluster.connect(2, "watcher");
     watcher.subscribe("wills/#").unwrap();
+
     let mut left = [("short", 1), ("long", 60)].map(|(id, expiry_s)| leaving(cluster, 0, id, expiry_s));
     for connection in &mut left {
         assert_eq!(connection.subscribe_at("t", 1), Ok(Vec::new()));
     }
+
     let lost = Instant::now();
     drop(left);
     assert_eq!(next_message(&mut watcher, DELAY).topic, "wills/short");
     assert!(lost.elapsed() < DELAY, "it waits no longer than the session lives");
+
     for id in ["short", "long"] {
         cluster.wait_online(&[0, 1, 2], id, false, SOON);
     }
     assert_eq!(watcher.publish_acknowledged("t", b"while away", false), Ok(0));
+
     // Also at a node where it never was.
     let (mut short, present) = returns(cluster, 1, "short");
     assert!(!present);
     assert_eq!(short.next(Duration::from_millis(500)), Arrival::Silence);
+
     let (mut long, present) = returns(cluster, 1, "long");
     assert!(present);
     assert_hears(&mut long, "t", b"while away", SOON);

@@ -29,11 +29,13 @@ fn a_flooding_publisher_starves_no_other() {
     let connect = |id| user_connect(Version::V311, id);
     let mut observer = subscribed(&cluster, 0, &connect("observer"), "+", 0);
     let [mut flooder, mut quiet] = ["flooder", "quiet"].map(|id| arrive(&cluster, 0, &connect(id)).0);
+
     node.pause();
     await_stopped(node.process_id().unwrap());
     flooder.send(&Publish::new("f", "").bytes(Version::V311).repeat(FLOOD)).unwrap();
     quiet.publish("q", b"").unwrap();
     node.resume();
+
     let topics: Vec<_> = (0..=FLOOD).map(|_| next_message(&mut observer, WITHIN).topic).collect();
     let overtaking = topics.iter().position(|topic| topic == "q").unwrap();
     println!("{overtaking} of {FLOOD} messages came first");

@@ -78,6 +78,7 @@ impl Run {
     fn publish(&self, to: SocketAddr, numbers: u64) {
         let (mut connection, _) = Connection::connect(to, &user_connect(Version::V5, "publisher")).unwrap();
         let mut waiting = BTreeSet::new();
+
         let mut next = 0;
         let mut id = 0_u16;
         let mut moved = Instant::now();
@@ -86,6 +87,7 @@ impl Run {
                 let payload = if next == numbers { LAST.to_owned() } else { next.to_string() };
                 next += 1;
                 self.sent.store(next.min(numbers), SeqCst);
+
                 for qos in QOS {
                     id = id.checked_add(1).unwrap_or(1);
                     // The end is to be acknowledged even where what it ends was not.
@@ -95,8 +97,10 @@ impl Run {
                         assert!(waiting.insert(id), "{id} is under way since 65 535 messages");
                     }
                 }
+
                 continue;
             }
+
             match connection.next(Duration::from_millis(10)) {
                 Arrival::Packet(packet) => {
                     connection.settle(&packet, &mut waiting);
@@ -112,6 +116,7 @@ impl Run {
                 closed @ Arrival::Closed(_) => panic!("the publisher's node lives: {closed:?}"),
             }
         }
+
         self.over.store(true, SeqCst);
     }
 
@@ -124,13 +129,16 @@ impl Run {
                 Arrival::Packet(packet) => {
                     connection.answer(&packet).ok();
                     last = Instant::now();
+
                     if packet.kind() == kind::PUBREL {
                         heard.unreleased.remove(&packet.id());
                     }
+
                     let Some(message) = packet.delivered(connection.version()) else { continue };
                     if message.qos == 2 && !heard.unreleased.insert(message.packet_id.unwrap()) {
                         continue;
                     }
+
                     let stream = QOS.into_iter().find(|qos| topic(*qos) == message.topic).unwrap();
                     match std::str::from_utf8(&message.payload).unwrap() {
                         LAST => drop(ended.insert(stream)),
@@ -174,6 +182,7 @@ fn assert_stream(who: &str, heard: &Heard, subscribed: u8, expected: impl Fn(&[u
         let numbers = &heard.numbers[usize::from(published)];
         let qos = published.min(subscribed);
         assert_in_order(&who, numbers, qos != 1);
+
         if qos > 0 {
             assert_whole(&who, numbers, expected(numbers));
         }
@@ -187,6 +196,7 @@ fn a_node_crash_loses_duplicates_or_reorders_no_message_at_any_qos_pair() {
     let run = Run::default();
     let nodes = [1, 2];
     run.gate.store(numbers * 3 / 4, SeqCst);
+
     let to = cluster.nodes[0].addresses.mqtt;
     let connect = |node: usize, qos: u8| {
         let version = if node == 2 { Version::V311 } else { Version::V5 };
@@ -194,6 +204,7 @@ fn a_node_crash_loses_duplicates_or_reorders_no_message_at_any_qos_pair() {
         connect.clean = node != 2;
         connect
     };
+
     let mut subscribers: Vec<Vec<Connection>> = nodes
         .map(|node| {
             let subscribed = |qos| {
@@ -211,6 +222,7 @@ fn a_node_crash_loses_duplicates_or_reorders_no_message_at_any_qos_pair() {
             let reached = &run.reached[place][usize::from(qos)];
             (qos, scope.spawn(move || run.hear(&mut connection, reached, heard)))
         };
+
         let mut listen = |place: usize| {
             let connections = std::mem::take(&mut subscribers[place]);
             connections
@@ -219,6 +231,7 @@ fn a_node_crash_loses_duplicates_or_reorders_no_message_at_any_qos_pair() {
                 .map(|(connection, qos)| hear(connection, place, qos, Heard::default()))
                 .collect::<Vec<_>>()
         };
+
         let living = listen(0);
         let dying = listen(1);
         let publisher = scope.spawn(move || run.publish(to, numbers));
@@ -229,6 +242,7 @@ fn a_node_crash_loses_duplicates_or_reorders_no_message_at_any_qos_pair() {
             if sent >= numbers / 2 { Ok(()) } else { Err(format!("{sent} are")) }
         });
         cluster.nodes[2].kill();
+
         let mut returned = Vec::new();
         for (qos, thread) in dying {
             let heard = thread.join().unwrap();
@@ -242,11 +256,14 @@ fn a_node_crash_loses_duplicates_or_reorders_no_message_at_any_qos_pair() {
             }
             returned.push(hear(connection, 1, qos, heard));
         }
+
         run.gate.store(u64::MAX, SeqCst);
         publisher.join().unwrap();
+
         for (qos, thread) in living {
             assert_stream("on a node that lived", &thread.join().unwrap(), qos, |_| 0..numbers);
         }
+
         for (qos, thread) in returned {
             assert_stream("on both its nodes", &thread.join().unwrap(), qos, |_| 0..numbers);
         }

@@ -52,18 +52,23 @@ fn a_session_moves_with_its_client_from_node_to_node(cluster: &Cluster) {
     let mut publisher = cluster.connect(2, "publisher");
     let (mut device, present) = travel(cluster, 0);
     assert!(!present);
+
     device.subscribe_at("t", 1).unwrap();
     for (leg, place) in [1, 2, 0].into_iter().enumerate() {
         drop(device);
         cluster.wait_online(&[0, 1, 2], CLIENT, false, cluster.offline_within());
+
         let first = u32::try_from(leg).unwrap() * 100;
         publish(&mut publisher, first..first + 20);
+
         let (mut there, present) = travel(cluster, place);
         assert!(present, "the session is at n{}", place + 1);
+
         publish(&mut publisher, first + 20..first + 30);
         let got: Vec<u32> = (0..30).map(|_| take(&mut there)).collect();
         assert_eq!(got, (first..first + 30).collect::<Vec<_>>(), "at n{}", place + 1);
         assert_eq!(there.next(Duration::from_millis(200)), Arrival::Silence, "each once");
+
         device = there;
     }
 }
@@ -71,6 +76,7 @@ fn a_session_moves_with_its_client_from_node_to_node(cluster: &Cluster) {
 fn a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged(cluster: &Cluster) {
     let (mut device, _) = travel(cluster, 0);
     device.subscribe_at("t", 1).unwrap();
+
     let arrived = AtomicBool::new(false);
     let (got, published) = std::thread::scope(|scope| {
         let _stops = StopsThreads::by(|| arrived.store(true, Ordering::SeqCst));
@@ -81,27 +87,33 @@ fn a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged(clu
                 publish(&mut publisher, count..count + 1);
                 count += 1;
             }
+
             publish(&mut publisher, count..count + 1);
             count
         });
+
         let mut got = vec![take(&mut device)];
         for place in [1, 0, 1, 2, 1, 0] {
             // The connection before is still there: it is taken over.
             let (there, present) = travel(cluster, place);
             assert!(present, "the session is at n{}", place + 1);
+
             device = there;
             let before = got.len();
             while got.len() < before + 20 {
                 got.push(take(&mut device));
             }
         }
+
         arrived.store(true, Ordering::SeqCst);
         let last = publishing.join().unwrap();
         while got.last() != Some(&last) {
             got.push(take(&mut device));
         }
+
         (got, last)
     });
+
     let missing: Vec<u32> = (0..=published).filter(|number| !got.contains(number)).collect();
     assert!(missing.is_empty(), "missing {missing:?} of {published} in {got:?}");
 }
@@ -110,6 +122,7 @@ fn a_client_that_moves_while_messages_come_misses_none_that_was_acknowledged(clu
 fn a_subscriber_of_events_that_moves_while_clients_come_misses_none(cluster: &Cluster) {
     let (mut watcher, _) = travel_as_operator(cluster, 0);
     watcher.subscribe_at("$events/client_connected", 1).unwrap();
+
     let arrived = AtomicBool::new(false);
     let visitor = |number: usize| format!("visitor-{number}");
     std::thread::scope(|scope| {
@@ -122,19 +135,24 @@ fn a_subscriber_of_events_that_moves_while_clients_come_misses_none(cluster: &Cl
             }
             count
         });
+
         let mut seen = BTreeSet::new();
         seen.insert(client_of(&next_text(&mut watcher, WITHIN)));
+
         for place in [1, 2, 0, 2, 1, 0] {
             let (there, present) = travel_as_operator(cluster, place);
             assert!(present, "the session is at n{}", place + 1);
+
             watcher = there;
             let enough = seen.len() + 20;
             while seen.len() < enough {
                 seen.insert(client_of(&next_text(&mut watcher, WITHIN)));
             }
         }
+
         arrived.store(true, Ordering::SeqCst);
         let came = coming.join().unwrap();
+
         // The partitions' events come side by side. One that is missing never comes.
         let missing = |seen: &BTreeSet<String>| -> Vec<usize> {
             (0..came).filter(|number| !seen.contains(&visitor(*number))).collect()
@@ -159,17 +177,21 @@ fn another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere(cluster:
     drop(device);
     cluster.wait_online(&[0, 1, 2], CLIENT, false, cluster.offline_within());
     publish(&mut publisher, 0..3);
+
     let intrude = |place: usize, clean| {
         let connect = Connect { clean, ..account_connect(OPERATOR, Version::V311, CLIENT) };
         Connection::connect(cluster.nodes[place].addresses.mqtt, &connect)
     };
+
     for (place, clean) in [(1, true), (2, false), (0, true)] {
         let refused = intrude(place, clean).err();
         assert!(matches!(refused, Some(Refused::Code(_))), "at n{}, clean {clean}: {refused:?}", place + 1);
     }
+
     let (mut back, present) = travel(cluster, 1);
     assert!(present);
     assert_eq!([(); 3].map(|()| take(&mut back)), [0, 1, 2]);
+
     back.disconnect().unwrap();
     cluster.wait_online(&[0, 1, 2], CLIENT, false, cluster.offline_within());
 

@@ -17,11 +17,14 @@ fn a_point_to_point_message_reaches_its_client_on_any_node_without_a_subscriptio
         let mut device = cluster.connect(place, "fleet/device");
         assert_eq!(sender.publish_acknowledged("first/p2p/fleet/device", b"for you", false), Ok(0));
         assert_hears(&mut device, "first/p2p/fleet/device", b"for you", WITHIN);
+
         device.disconnect().unwrap();
         cluster.wait_online(&[0, 1, 2], "fleet/device", false, WITHIN);
+
         let answer = sender.publish_acknowledged("first/p2p/fleet/device", b"gone", false);
         assert_eq!(answer, Ok(NO_MATCHING_SUBSCRIBERS));
     }
+
     let mut subscriber = cluster.connect(1, "subscriber");
     subscriber.subscribe("first/#").unwrap();
     assert_eq!(sender.publish_acknowledged("first/p2p/fleet/device", b"seen", false), Ok(0));

@@ -31,6 +31,7 @@ fn a_reconnect_loses_no_publish_behind_a_subscribe() {
     let mut cluster = Cluster::beside_others();
     let mut watcher = cluster.connect(0, "watcher");
     watcher.subscribe("state/+").unwrap();
+
     // A SUBSCRIBE waits for the lease of a killed node, which outlasts the wait of a takeover.
     for kills_node in [false, true] {
         let login = |device| persistent(Version::V311, &format!("plug-{kills_node}-{device}"));
@@ -38,11 +39,13 @@ fn a_reconnect_loses_no_publish_behind_a_subscribe() {
         if kills_node {
             cluster.nodes[2].kill();
         }
+
         thread::scope(|scope| {
             for (device, mut old) in devices.into_iter().enumerate() {
                 let cluster = &cluster;
                 scope.spawn(move || {
                     let filter = format!("{}/{device}", u8::from(kills_node));
+
                     // One write, so that the PINGRESP shows that the node has read the SUBSCRIBE and the PUBLISH.
                     let publish = format!("\x30\x09\x00\x07state/{device}");
                     let packets: [&[u8]; 5] =
@@ -53,6 +56,7 @@ fn a_reconnect_loses_no_publish_behind_a_subscribe() {
                 });
             }
         });
+
         let topics: BTreeSet<_> = (0..DEVICES).map(|_| next_message(&mut watcher, TIMEOUT).topic).collect();
         assert_eq!(topics.len(), DEVICES);
     }
@@ -68,6 +72,7 @@ fn a_retained_message_of_the_previous_connection_does_not_replace_a_newer_one() 
         let mut new = cluster.connect(leave(&mut old, device), &format!("plug-{device}"));
         assert_eq!(new.publish_acknowledged(&id, b"new", true), Ok(NO_MATCHING_SUBSCRIBERS));
     }
+
     let states = retained(cluster, 2, "late", DEVICES);
     assert_eq!(states.values().filter(|state| *state == b"new").count(), DEVICES);
 }

@@ -25,6 +25,7 @@ pub(crate) fn retain(cluster: &Cluster, place: usize, round: &str) -> BTreeMap<S
         assert!(ACCEPTED.contains(&code), "{topic}: {code:#x}");
         kept.insert(topic, payload.into_bytes());
     }
+
     kept
 }
 
@@ -32,6 +33,7 @@ pub(crate) fn retain(cluster: &Cluster, place: usize, round: &str) -> BTreeMap<S
 pub(crate) fn retained(cluster: &Cluster, place: usize, id: &str, expected: usize) -> BTreeMap<String, Vec<u8>> {
     let mut subscriber = cluster.connect(place, id);
     subscriber.subscribe("plant/+/state").unwrap();
+
     let mut got = BTreeMap::new();
     loop {
         match subscriber.next(if got.len() < expected { WITHIN } else { QUIET }) {
@@ -53,14 +55,17 @@ fn an_acknowledged_retained_message_survives_kill_9_of_any_node() {
         let round = format!("round-{victim}");
         let kept = retain(&cluster, victim, &round);
         cluster.nodes[victim].kill();
+
         for survivor in cluster.others(victim) {
             let got = retained(&cluster, survivor, &format!("{round}-at-{survivor}"), TOPICS);
             assert_eq!(got, kept, "n{} after n{} was killed", survivor + 1, victim + 1);
         }
+
         cluster.nodes[victim].start();
         cluster.wait_node_ready(victim);
         assert_eq!(retained(&cluster, victim, &format!("{round}-back"), TOPICS), kept, "n{} is back", victim + 1);
     }
+
     let mut publisher = cluster.connect(0, "clears");
     for number in 0..TOPICS {
         let code = publisher.publish_acknowledged(&format!("plant/{number}/state"), b"", true).unwrap();

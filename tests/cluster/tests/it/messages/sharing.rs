@@ -34,8 +34,10 @@ fn whatever_is_published_after_the_suback_arrives_from_any_node(cluster: &Cluste
         let topic = format!("round/{round}");
         let filter = if round % 4 == 3 { format!("$share/g/{topic}") } else { topic.clone() };
         assert_eq!(subscriber.subscribe_at(&filter, 1), Ok(Vec::new()));
+
         // Which one comes first changes, since the one before has given the other time.
         publishers.rotate_left(1);
+
         for publisher in &mut publishers {
             assert_eq!(publisher.publish_acknowledged(&topic, topic.as_bytes(), false), Ok(0));
             assert_eq!(next_text(&mut subscriber, WITHIN), topic, "round {round}");
@@ -49,6 +51,7 @@ fn what_nobody_wants_there_does_not_cross(cluster: &Cluster) {
     let mut publisher = cluster.connect(0, "publisher");
     assert_eq!(here.subscribe_at("a/#", 1), Ok(Vec::new()));
     assert_eq!(there.subscribe_at("a/+/wanted", 1), Ok(Vec::new()));
+
     // Until the other nodes have told theirs, they get everything.
     deadline::until("nothing crosses", WITHIN, || {
         let before = [received(cluster, 1), received(cluster, 2)];
@@ -56,6 +59,7 @@ fn what_nobody_wants_there_does_not_cross(cluster: &Cluster) {
         let after = [received(cluster, 1), received(cluster, 2)];
         if before == after { Ok(()) } else { Err(format!("{before:?}, then {after:?}")) }
     });
+
     let before = [received(cluster, 1), received(cluster, 2)];
     for number in 0..20 {
         for topic in ["a/b/unwanted", "a/b/wanted", "x"] {
@@ -64,8 +68,10 @@ fn what_nobody_wants_there_does_not_cross(cluster: &Cluster) {
             assert_eq!(publisher.publish_acknowledged(topic, payload.as_bytes(), number % 2 == 0), Ok(code));
         }
     }
+
     let after = [received(cluster, 1), received(cluster, 2)];
     assert_eq!([after[0] - before[0], after[1] - before[1]], [20.0, 0.0]);
+
     for number in 0..20 {
         assert_eq!(next_text(&mut there, WITHIN), format!("a/b/wanted {number}"));
     }
@@ -84,6 +90,7 @@ fn publish_all(publisher: &mut Connection, name: &str, numbers: std::ops::Range<
             under_way = under_way + 1;
             continue;
         }
+
         match publisher.next(STANDS_STILL_AT_MOST) {
             Arrival::Packet(packet) => {
                 let (_, code) = packet.acknowledgement().unwrap();
@@ -136,6 +143,7 @@ fn a_group_over_all_nodes_gets_each_message_once_in_the_cluster(cluster: &Cluste
     let mut members = [0, 1, 2].map(|place| member(cluster, place));
     let mut plain = cluster.connect(1, "plain");
     assert_eq!(plain.subscribe_at("jobs/+", 1), Ok(Vec::new()));
+
     let over = AtomicBool::new(false);
     let (heard, all) = std::thread::scope(|scope| {
         let _stops = StopsThreads::by(|| over.store(true, Ordering::SeqCst));
@@ -145,12 +153,15 @@ fn a_group_over_all_nodes_gets_each_message_once_in_the_cluster(cluster: &Cluste
             let mut publisher = cluster.connect(place, &format!("publisher-{place}"));
             scope.spawn(move || publish_all(&mut publisher, &place.to_string(), 0..MESSAGES))
         });
+
         publishing.into_iter().for_each(|one| one.join().unwrap());
         over.store(true, Ordering::SeqCst);
+
         let heard: Vec<_> = hearing.into_iter().map(|one| one.join().unwrap()).collect();
         (heard, hearing_all.join().unwrap())
     });
     assert_eq!(sorted(&heard), published(&[0, 1, 2], 0..MESSAGES), "each once");
+
     for heard in &heard {
         assert!(heard.len() * 6 > MESSAGES * 3, "no member is left out: {:?}", heard.len());
     }
@@ -165,21 +176,26 @@ fn shared_messages_for_a_dead_node_are_rerouted_to_other_members() {
     let living = cluster.others(victim);
     let mut members: Vec<_> = living.iter().map(|place| member(&cluster, *place)).collect();
     let mut doomed = member(&cluster, victim);
+
     let over = AtomicBool::new(false);
     let mut publishers: Vec<_> =
         living.iter().map(|place| (*place, cluster.connect(*place, &format!("publisher-{place}")))).collect();
+
     // All three serve.
     let first = WINDOW * 2;
     for (place, publisher) in &mut publishers {
         publish_all(publisher, &place.to_string(), 0..first);
     }
+
     let mut before = Vec::new();
     while let Arrival::Packet(packet) = doomed.next(QUIET) {
         doomed.answer(&packet).unwrap();
         before.extend(packet.delivered(doomed.version()).map(|message| String::from_utf8(message.payload).unwrap()));
     }
     assert!(!before.is_empty(), "it serves");
+
     cluster.nodes[victim].pause();
+
     let mut heard: Vec<Vec<String>> = std::thread::scope(|scope| {
         let over = &over;
         let _stops = StopsThreads::by(|| over.store(true, Ordering::SeqCst));
@@ -190,11 +206,13 @@ fn shared_messages_for_a_dead_node_are_rerouted_to_other_members() {
                 scope.spawn(move || publish_all(publisher, &place.to_string(), first..first + MESSAGES))
             })
             .collect();
+
         cluster.nodes[victim].kill();
         publishing.into_iter().for_each(|one| one.join().unwrap());
         over.store(true, Ordering::SeqCst);
         hearing.into_iter().map(|one| one.join().unwrap()).collect()
     });
+
     heard.push(before);
     assert_eq!(sorted(&heard), published(&living, 0..first + MESSAGES), "none lost, none doubled");
 }
@@ -206,9 +224,11 @@ fn messages_of_a_leaving_member_are_redelivered_on_other_nodes() {
     let mut gone = member(&cluster, 0);
     let mut publisher = cluster.connect(2, "publisher");
     publish_all(&mut publisher, "2", 0..20);
+
     let mut stays = member(&cluster, 1);
     let Arrival::Packet(_) = gone.next(WITHIN) else { panic!("no message") };
     gone.disconnect().ok();
+
     let mut heard = Vec::new();
     while heard.len() < 20 {
         heard.push(next_text(&mut stays, WITHIN));
@@ -224,20 +244,25 @@ fn connected_members_are_preferred_on_any_node() {
     let connect = Connect { clean: false, ..user_connect(Version::V311, "away") };
     let mut away = cluster.connect_as(0, &connect);
     assert_eq!(away.subscribe_at(GROUP, 1), Ok(Vec::new()));
+
     let mut here = member(&cluster, 1);
     let mut publisher = cluster.connect(2, "publisher");
     drop(away);
+
     let mut next = 0;
     let mut batch = |here: &mut Connection, size: usize| {
         publish_all(&mut publisher, "2", next..next + size);
         next += size;
+
         let mut heard = Vec::new();
         while let Arrival::Packet(packet) = here.next(QUIET) {
             here.answer(&packet).unwrap();
             heard.extend(packet.delivered(here.version()));
         }
+
         heard.len()
     };
+
     deadline::until("all go to the member with a connection", WITHIN, || match batch(&mut here, 8) {
         8 => Ok(()),
         less => Err(format!("{less} of 8")),
@@ -258,6 +283,7 @@ fn given(strategy: &'static str) -> Vec<Vec<usize>> {
             member
         })
         .collect();
+
     let over = AtomicBool::new(false);
     let heard: Vec<Vec<String>> = std::thread::scope(|scope| {
         let _stops = StopsThreads::by(|| over.store(true, Ordering::SeqCst));
@@ -268,10 +294,12 @@ fn given(strategy: &'static str) -> Vec<Vec<usize>> {
                 publish_all(&mut publisher, &name.to_string(), half * 20..(half + 1) * 20);
             }
         }
+
         over.store(true, Ordering::SeqCst);
         hearing.into_iter().map(|one| one.join().unwrap()).collect()
     });
     assert_eq!(sorted(&heard), published(&(0..12).collect::<Vec<_>>(), 0..40), "each once");
+
     let of = |name: usize, heard: &Vec<String>| heard.iter().filter(|one| one.starts_with(&format!("{name}-"))).count();
     (0..12).map(|name| heard.iter().map(|heard| of(name, heard)).collect()).collect()
 }

@@ -33,6 +33,7 @@ fn publish(to: SocketAddr, published: &AtomicU16) -> Duration {
             connection.send_publish("slow", sent.to_string().as_bytes(), 1, sent).unwrap();
             continue;
         }
+
         match connection.next(WITHIN) {
             Arrival::Packet(packet) => {
                 acknowledged += 1;
@@ -42,6 +43,7 @@ fn publish(to: SocketAddr, published: &AtomicU16) -> Duration {
             other => panic!("{acknowledged} of {sent} acknowledged, then {other:?}"),
         }
     }
+
     begun.elapsed()
 }
 
@@ -67,6 +69,7 @@ fn consume(connection: &mut Connection, published: &AtomicU16) -> Vec<u16> {
             other => panic!("{} came, then {other:?}", heard.len()),
         }
     }
+
     heard
 }
 
@@ -76,6 +79,7 @@ fn a_publisher_is_slowed_down_to_the_pace_of_a_consumer_on_another_node() {
     let cluster = Cluster::start(Options { limits, messages_per_second: 0, ..Options::beside_others() });
     let mut consumer = cluster.connect_as(1, &user_connect(Version::V311, "consumer"));
     assert_eq!(consumer.subscribe_at("slow", 1), Ok(Vec::new()));
+
     let to = cluster.nodes[0].addresses.mqtt;
     let published = &AtomicU16::new(0);
     let (heard, took) = std::thread::scope(|scope| {
@@ -84,6 +88,7 @@ fn a_publisher_is_slowed_down_to_the_pace_of_a_consumer_on_another_node() {
         (heard, publisher.join().unwrap())
     });
     assert_eq!(heard, (1..=NUMBERS).collect::<Vec<_>>(), "none lost, none doubled, none overtaken");
+
     // The queue took the first thousand; the rest came at the consumer's pace.
     assert!(took > PACE * u32::from(NUMBERS - 1000), "it was not slowed down: {took:?}");
     assert!(total(&cluster, 1, "rollcall_acknowledgements_delayed_total", "") > 0.0);

@@ -32,11 +32,13 @@ fn a_retained_will_never_replaces_the_message_of_the_next_connection() {
     for watcher in &mut watchers {
         watcher.subscribe("plant/+/state").unwrap();
     }
+
     let _online = thread::scope(|scope| {
         let share = move |first| (first..DEVICES).step_by(THREADS).map(|device| reconnect(cluster, device));
         let threads: Vec<_> = (0..THREADS).map(|first| scope.spawn(move || share(first).collect::<Vec<_>>())).collect();
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
     });
+
     for watcher in &mut watchers {
         let mut seen = BTreeSet::new();
         for _ in 0..2 * DEVICES {
@@ -44,6 +46,7 @@ fn a_retained_will_never_replaces_the_message_of_the_next_connection() {
             assert_eq!(message.payload == b"offline", seen.insert(message.topic.clone()), "{}", message.topic);
         }
     }
+
     let states = retained(cluster, 0, "late", DEVICES);
     assert_eq!(states.values().filter(|state| *state == b"online").count(), DEVICES);
 }
@@ -57,10 +60,12 @@ fn a_will_follows_the_unacknowledged_message_of_its_own_connection() {
             let connect = user_connect(Version::V5, &format!("plug-{device}")).will(topic, "offline", 1, retain);
             let (mut plug, _) = arrive(cluster, device % 3, &connect);
             plug.begin_publish(topic, b"online", retain).unwrap();
+
             match device % 2 {
                 0 => plug.finish_sending(),
                 _ => plug.publish("invalid/#", b"").unwrap(),
             }
+
             for expected in ["online", "offline"] {
                 assert_eq!(next_text(&mut backend, TIMEOUT), expected, "{topic} of device {device}");
             }

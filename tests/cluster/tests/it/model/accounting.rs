@@ -53,10 +53,12 @@ impl Model {
             let (expiring, debts): (Vec<_>, Vec<_>) =
                 debts.into_iter().partition(|debt| self.messages[debt.message].message.expires);
             expired += expiring.len();
+
             let mut dropped = 0;
             let mut dropped_by_inbox = 0;
             let mut debts: Vec<_> = debts.iter().map(|debt| (self.overflow(recipient, debt, &loads), debt)).collect();
             debts.sort_by_key(|(overflow, _)| *overflow);
+
             for (overflow, debt) in debts {
                 if dropped < overflow {
                     dropped += 1;
@@ -66,6 +68,7 @@ impl Model {
                     violations.add(Rule::Lost, self.name(recipient), detail);
                 }
             }
+
             full += dropped;
             if let Recipient::Session(index) = recipient
                 && let Some(total) = counters.sessions.get(&self.sessions[index].client)
@@ -76,6 +79,7 @@ impl Model {
                 violations.add(Rule::Uncounted, self.name(recipient), detail);
             }
         }
+
         let before = &self.round.counters_before;
         let full_counted = counters.full.saturating_sub(before.full);
         let expired_counted = counters.expired.saturating_sub(before.expired);
@@ -88,6 +92,7 @@ impl Model {
                 )
             });
         }
+
         violations
     }
 
@@ -100,8 +105,10 @@ impl Model {
                     !takers.iter().any(|taker| taker.received.contains(id))
                 })
             };
+
             self.of_round().filter(is_pending).map(|(_, published)| published.attempts).sum()
         };
+
         self.sessions.iter().map(of_session).collect()
     }
 
@@ -124,12 +131,14 @@ impl Model {
             if *acknowledged == NEVER || message.qos == 0 || message.will && self.round.disturbed {
                 continue;
             }
+
             let mut recipients: BTreeMap<_, Vec<_>> = BTreeMap::new();
             for (index, session) in self.sessions.iter().enumerate() {
                 for one in session.possible(message, *sent) {
                     recipients.entry(Recipient::new(index, one.group)).or_default().push((index, one));
                 }
             }
+
             for (recipient, candidates) in recipients {
                 if !candidates.iter().any(|(index, _)| self.sessions[*index].received.contains(&id))
                     && let Some(debt) = self.debt(id, recipient, &candidates)
@@ -138,6 +147,7 @@ impl Model {
                 }
             }
         }
+
         debts
     }
 
@@ -151,6 +161,7 @@ impl Model {
             covers(&one.must, &routing) && one.verdicts(&published.message, routing.clone()).all(|accepts| accepts)
         };
         let certain: Vec<_> = candidates.iter().filter(|(_, one)| is_certain(one)).collect();
+
         let is_durable = |(index, one): &(usize, &Subscription), during: &Range<Time>| {
             self.sessions[*index].is_persistent() && !one.may_have_qos_0(during)
         };
@@ -159,6 +170,7 @@ impl Model {
             // It can move between members at any time.
             Recipient::Group(_) => candidates.iter().all(|candidate| is_durable(candidate, &until_now)),
         };
+
         let keeps_it = |candidate: &(usize, &Subscription)| {
             let session = &self.sessions[candidate.0];
             let is_in_inbox = durable || matches!(recipient, Recipient::Group(_)) && is_durable(candidate, &until_now);
@@ -167,6 +179,7 @@ impl Model {
         if certain.is_empty() || !candidates.iter().all(keeps_it) {
             return None;
         }
+
         // A later message can push this one out.
         let at_risk = if self.queue_full == QueueFull::DropOldest { &until_now } else { &routing };
         let capacity = |(index, _): &&(usize, &Subscription)| {
@@ -175,6 +188,7 @@ impl Model {
         };
         let mut capacities: Vec<_> = certain.iter().map(capacity).collect();
         capacities.dedup();
+
         // A will has no publisher that could be rejected.
         let is_above_qos_0 = durable || candidates.iter().all(|(_, one)| !one.may_have_qos_0(&until_now));
         let protected = self.queue_full == QueueFull::Reject && is_above_qos_0 && !published.message.will;
@@ -196,6 +210,7 @@ impl Model {
                 }
             }
         }
+
         loads
     }
 
@@ -204,6 +219,7 @@ impl Model {
         if debt.protected {
             return 0;
         }
+
         let mut offered = 0;
         let mut free = 0;
         for (index, capacity) in &debt.capacities {
@@ -214,6 +230,7 @@ impl Model {
             offered = offered.max(own);
             free += capacity.saturating_sub(loads.sessions[*index] - own);
         }
+
         offered.saturating_sub(free)
     }
 }

@@ -112,9 +112,11 @@ impl<'a> Client<'a> {
                     Command::GoOnline if self.connection.is_some() && self.user == self.current_user() => {}
                     Command::GoOnline => drop(self.connect(false, None)?),
                 }
+
                 self.report_unfinished();
                 done.send(()).ok()?;
             }
+
             self.step()?;
         }
     }
@@ -134,8 +136,10 @@ impl<'a> Client<'a> {
                 let will = Message { qos: will_qos, will: true, ..message.clone() };
                 let will_id = self.shared.history.record_publishing(will.clone());
                 self.node = from;
+
                 let first_retried = self.connect(false, Some((will_id, &will)))?;
                 self.node = to;
+
                 let retried = self.connect(false, None)? || first_retried;
                 if self.in_flight.len() < self.window {
                     let message = self.publish(message);
@@ -144,6 +148,7 @@ impl<'a> Client<'a> {
                         self.record(Event::TookOver { will: will_id, message });
                     }
                 }
+
                 self.flush();
             }
             Action::Disconnect { graceful } => {
@@ -173,8 +178,10 @@ impl<'a> Client<'a> {
                         message.temp = Some(temp_of(self.readings));
                         message.color = (version == Version::V5).then_some(color_of(self.readings));
                     }
+
                     self.outbox.push_back((message, style));
                 }
+
                 self.wants_connection = true;
             }
             Action::Acknowledge(acks) => {
@@ -182,6 +189,7 @@ impl<'a> Client<'a> {
                 self.output.extend(self.withheld.take().into_iter().flat_map(|(_, ack)| ack));
             }
         }
+
         Some(())
     }
 
@@ -201,8 +209,10 @@ impl<'a> Client<'a> {
             if self.connection.is_none() {
                 self.connect(false, None)?;
             }
+
             self.record(event.clone());
             self.output.extend(packet);
+
             while self.connection.is_some() {
                 self.step()?;
                 if let Some(reply) = self.reply.take() {
@@ -219,11 +229,13 @@ impl<'a> Client<'a> {
         let mut uncertain = false;
         let (connection, connack, user) = loop {
             self.running()?;
+
             let user = self.current_user();
             let mut connect = self.connect_packet(clean_start, user);
             if let Some((id, will)) = will {
                 connect = connect.will(&will.topic, &id.to_string(), will.qos, false);
             }
+
             let nodes = self.shared.nodes.lock().unwrap().clone();
             match Connection::connect(nodes[self.node % nodes.len()], &connect) {
                 Ok((connection, connack)) => break (connection, connack, user),
@@ -232,17 +244,20 @@ impl<'a> Client<'a> {
                     *self.shared.last_refusal.lock().unwrap() = format!("{}: {refused:?}", name(self.id));
                 }
             }
+
             will.into_iter().for_each(|(id, _)| self.record(Event::Resending(id)));
             retried = true;
             self.node = self.node + 1;
             pause(RECONNECT_DELAY);
         };
+
         let present = connack.session_present;
         self.record(Event::Connected { client: self.id, clean_start, present, user, uncertain });
         if !present || user != self.user {
             self.in_flight.clear();
             self.unreleased.clear();
         }
+
         let receive_maximum = properties::number(&connack.properties, RECEIVE_MAXIMUM);
         self.window = receive_maximum.map_or(WINDOW_MAX, |maximum| WINDOW_MAX.min(maximum as usize));
         self.connection = Some(connection);
@@ -266,6 +281,7 @@ impl<'a> Client<'a> {
         self.delayed.clear();
         self.withheld.iter_mut().for_each(|(_, ack)| ack.clear());
         self.last_answer = Instant::now();
+
         for InFlight { message, publish, released } in &self.in_flight {
             if *released {
                 self.output.extend(acknowledge(0x62, publish.id));
@@ -287,6 +303,7 @@ impl<'a> Client<'a> {
         if is_unanswered && self.profile.version != Version::V5 && self.leave().is_some() {
             return Some(());
         }
+
         if self.connection.is_none() {
             if !self.wants_connection {
                 deadline::pause();
@@ -294,6 +311,7 @@ impl<'a> Client<'a> {
             }
             self.connect(false, None)?;
         }
+
         while self.in_flight.len() < self.window
             && let Some((message, style)) = self.outbox.pop_front()
         {
@@ -302,11 +320,13 @@ impl<'a> Client<'a> {
                 break;
             }
         }
+
         let acks = self.acks;
         let is_due = |at: Instant| acks != Acks::Stalled && (acks != Acks::Late || at.elapsed() >= LATE_ACK_DELAY);
         while let Some((_, ack)) = self.delayed.pop_front_if(|(at, _)| is_due(*at)) {
             self.output.extend(ack);
         }
+
         self.flush();
         let mut timeout = if self.outbox.is_empty() { POLL_INTERVAL } else { PACE };
         while let Some(connection) = &mut self.connection {
@@ -319,6 +339,7 @@ impl<'a> Client<'a> {
                 }
             }
         }
+
         self.report_unfinished();
         Some(())
     }
@@ -333,18 +354,22 @@ impl<'a> Client<'a> {
     fn publish(&mut self, message: Message) -> MessageId {
         let id = self.shared.history.record_publishing(message.clone());
         self.last_packet_id = self.last_packet_id % (REQUEST_ID - 1) + 1;
+
         let payload = message.temp.map_or_else(|| json!(id), |temp| json!({"id": id, "temp": temp}));
         let publish = Publish::new(&message.topic, payload.to_string()).at(message.qos, self.last_packet_id);
         let mut properties = if message.expires { interval(MESSAGE_EXPIRY, 1) } else { Vec::new() };
         properties.extend(message.color.into_iter().flat_map(|color| properties::user("color", color)));
+
         let publish = Publish { retain: message.retain, properties, ..publish };
         self.output.extend(publish.bytes(self.profile.version));
         if self.in_flight.is_empty() {
             self.last_answer = Instant::now();
         }
+
         if message.qos > 0 {
             self.in_flight.push_back(InFlight { message: id, publish, released: false });
         }
+
         id
     }
 
@@ -368,6 +393,7 @@ impl<'a> Client<'a> {
         if delivered.qos < 2 || self.unreleased.insert(delivered.packet_id.unwrap()) {
             self.record(Event::Received { client: self.id, message, qos: delivered.qos, retain: delivered.retain });
         }
+
         let Some(ack) = packet.answer(self.profile.version) else { return };
         let is_withheld = |(withheld, ack): &(MessageId, Vec<u8>)| *withheld == message && ack.is_empty();
         if self.acks == Acks::AllButOne && self.withheld.as_ref().is_none_or(is_withheld) {
@@ -380,11 +406,14 @@ impl<'a> Client<'a> {
     fn answered(&mut self, packet: &Packet) {
         let (id, code) = packet.acknowledgement().expect("a well-formed acknowledgement");
         let Some(index) = self.in_flight.iter().position(|one| one.publish.id == id) else { return };
+
         self.last_answer = Instant::now();
         self.shared.answers.fetch_add(1, SeqCst);
+
         if code < 0x80 && !self.in_flight[index].released {
             self.record(Event::Acknowledged(self.in_flight[index].message));
         }
+
         if let Some(pubrel) = packet.answer(self.profile.version) {
             self.in_flight[index].released = true;
             self.output.extend(pubrel);

@@ -48,6 +48,7 @@ pub(super) fn run(cluster: &mut Cluster, plan: &Plan) -> Outcome {
             scope.spawn(move || Client::new(id, shared).run(&inbox, &confirm));
             Handle { commands, done, acks: Acks::Prompt }
         };
+
         let operator = Operator::new(cluster, shared);
         let clients = (0..CLIENTS.len()).map(spawn).collect();
         let mut driver = Driver { shared, operator, clients, model: Model::new(plan.queue_full) };
@@ -59,13 +60,16 @@ pub(super) fn run(cluster: &mut Cluster, plan: &Plan) -> Outcome {
                 driver.execute(operation);
             }
         }));
+
         driver.update_model();
         if let Err(panic) = finished {
             let detail = || panic.downcast_ref::<String>().cloned().unwrap_or_default();
             driver.model.violations.add(Rule::NoProgress, "the last operation".to_owned(), detail);
         }
+
         driver.model.violations
     });
+
     Outcome { violations, history: shared.history.since(0), started }
 }
 
@@ -144,17 +148,21 @@ impl Driver<'_> {
                 Acks::Late | Acks::Stalled => self.command(client, Command::Act(Action::Acknowledge(Acks::Prompt))),
             }
         }
+
         // What is missing now and arrives after the last acknowledgement was held up by it.
         let mut held_up = Violations::default();
+
         if !withholding.is_empty() {
             self.await_silence(|driver| {
                 held_up = driver.model.account(&Counters::default());
                 unfinished(driver.shared) == 0 && held_up.counts().all(|(rule, ..)| rule != Rule::Lost)
             });
         }
+
         for client in &withholding {
             self.command(*client, Command::Act(Action::Acknowledge(Acks::Prompt)));
         }
+
         let counters = self.drain();
         let remaining = self.model.account(&counters);
         for (_, subject, count) in held_up.counts().filter(|(rule, ..)| *rule == Rule::Lost) {
@@ -165,6 +173,7 @@ impl Driver<'_> {
                 self.model.violations.add(Rule::Stalled, subject.to_owned(), detail);
             }
         }
+
         self.operator.lift_denial();
         self.shared.history.record(Event::Checkpoint(counters));
         self.update_model();
@@ -181,8 +190,10 @@ impl Driver<'_> {
                 }
                 Err(format!("inbox lengths are {lengths:?}, and unfinished publishes {:?}", driver.shared.unfinished))
             });
+
             observed.as_ref().is_ok_and(|counters| driver.model.account(counters).is_empty())
         });
+
         observed.unwrap_or_else(|error| panic!("the queues do not drain: {error}"))
     }
 
@@ -205,6 +216,7 @@ impl Driver<'_> {
                 last_check = Instant::now();
             }
         }
+
         panic!("the clients are still busy after {CHECKPOINT_TIMEOUT:?}");
     }
 

@@ -38,6 +38,7 @@ pub(super) fn generate(seed: u64) -> Plan {
         Round::Backlog { shared: false, deep: true },
         Round::Backlog { shared: true, deep: true },
     ]);
+
     let mut interventions = generator.interventions().into_iter();
     for round in rounds {
         match round {
@@ -50,9 +51,11 @@ pub(super) fn generate(seed: u64) -> Plan {
             }
         }
     }
+
     if seed % CONDITION_SEEDS == 1 {
         generator.operations.extend(generate_conditions(seed).operations);
     }
+
     Plan { queue_full: queue_full(seed), operations: generator.operations }
 }
 
@@ -85,6 +88,7 @@ impl Generator {
             1 => vec![Operation::Restart { node: self.node(), kill: true, queue_limit: None }],
             _ => Vec::new(),
         };
+
         let deny = Operation::Deny(self.pick(&TOPICS[..3]));
         self.shuffled(vec![vec![restart], last, vec![deny], vec![Operation::RecreateUser], Vec::new(), Vec::new()])
     }
@@ -92,11 +96,13 @@ impl Generator {
     fn mixed(&mut self, interventions: Vec<Operation>) {
         (0..8).for_each(|_| self.subscribe_any());
         (0..20).for_each(|_| self.any());
+
         for intervention in interventions {
             // These are in flight when the operator acts.
             (0..3).for_each(|_| self.publish_any(20, Style::Paced));
             self.operations.push(intervention);
         }
+
         (0..20).for_each(|_| self.any());
         self.operations.push(Operation::Checkpoint);
     }
@@ -138,6 +144,7 @@ impl Generator {
         for client in &subscribers {
             self.act(*client, Action::Subscribe { filter: "flow/a", qos: 0 });
         }
+
         for _ in 0..12 {
             let client = self.pick(&subscribers);
             let qos = self.qos(1);
@@ -146,6 +153,7 @@ impl Generator {
             } else {
                 [Action::Subscribe { filter: "flow/+", qos }, Action::Unsubscribe { filter: "flow/+" }]
             };
+
             for change in changes {
                 let publisher = self.other_than(&subscribers);
                 let qos = self.qos(1);
@@ -153,6 +161,7 @@ impl Generator {
                 self.act(client, change);
             }
         }
+
         self.finish(&subscribers, "flow/a");
     }
 
@@ -162,6 +171,7 @@ impl Generator {
             let qos = self.qos(1);
             self.act(*client, Action::Subscribe { filter: "will/#", qos });
         }
+
         for _ in 0..12 {
             let device = self.other_than(&watchers);
             let from = self.node();
@@ -170,6 +180,7 @@ impl Generator {
             let qos = self.pick(&[0, 0, 1, 2]);
             self.act(device, Action::Takeover { from, to, will_qos, qos });
         }
+
         self.finish(&watchers, "will/#");
     }
 
@@ -180,15 +191,18 @@ impl Generator {
         for publisher in self.clients(|client| !readers.contains(&client)) {
             self.act(publisher, Action::Publish { topic: "state/old", qos: 1, count: 60, style: Style::Retained });
         }
+
         self.operations.push(Operation::AwaitPublishers);
         for client in readers {
             let qos = self.qos(1);
             self.act(client, Action::Acknowledge(Acks::Stalled));
             self.act(client, Action::Subscribe { filter: "state/#", qos });
         }
+
         for client in readers {
             self.act(client, Action::Unsubscribe { filter: "state/#" });
         }
+
         let publisher = self.other_than(&readers);
         self.act(publisher, Action::Publish { topic: "state/recent", qos: 1, count: 20, style: Style::Retained });
         self.operations.extend([Operation::AwaitPublishers, Operation::Checkpoint]);
@@ -203,6 +217,7 @@ impl Generator {
         for client in &consumers {
             let qos = self.qos(1);
             self.act(*client, Action::Subscribe { filter, qos });
+
             let condition = match self.below(4) {
                 0 => Action::Acknowledge(Acks::AllButOne),
                 1 | 2 if deep && !shared => Action::Acknowledge(Acks::AllButOne),
@@ -211,18 +226,22 @@ impl Generator {
             };
             self.act(*client, condition);
         }
+
         let count = match (deep, shared) {
             (true, true) => CONNECTED_EXTRA + QUEUE_LIMIT * 5,
             (true, false) => CONNECTED_EXTRA + self.pick(&[QUEUE_LIMIT / 2, QUEUE_LIMIT / 2, QUEUE_LIMIT * 2]),
             (false, _) => self.pick(&[QUEUE_LIMIT / 2, QUEUE_LIMIT * 3 / 2, QUEUE_LIMIT * 3]),
         };
+
         let publisher = self.other_than(&consumers);
         let qos = if deep { self.qos(1) } else { self.pick(&[0, 1, 1, 2, 2]) };
         let style = if !deep && self.one_in(4) { Style::Expiring } else { Style::Burst };
         self.act(publisher, Action::Publish { topic, qos, count, style });
+
         if deep || self.one_in(2) {
             self.operations.push(Operation::AwaitPublishers);
         }
+
         let client = self.pick(&consumers);
         let graceful = self.one_in(2);
         let movement = if self.one_in(3) {
@@ -231,10 +250,12 @@ impl Generator {
             Action::Disconnect { graceful }
         };
         self.act(client, movement);
+
         if !interventions.is_empty() {
             let millis = self.pick(&[0, 150, 300, 450]);
             self.operations.push(Operation::Pause { millis });
         }
+
         self.operations.extend(interventions);
         self.operations.push(Operation::Idle);
         self.finish(&consumers, filter);
@@ -250,6 +271,7 @@ impl Generator {
             let qos = self.qos(1);
             self.act(*client, Action::SubscribeWhere { filter, qos, condition: None });
         }
+
         for overlaps in [false, true] {
             for client in &subscribers {
                 let conditions = self.shuffled(Condition::ALL.to_vec());
@@ -259,14 +281,17 @@ impl Generator {
                         Action::SubscribeWhere { filter: overlapping, qos: 0, condition: Some(conditions[2]) },
                     );
                 }
+
                 for condition in [Some(conditions[0]), Some(conditions[1]), None] {
                     self.publish_readings(filter, &subscribers);
                     let qos = self.qos(u8::from(!overlaps));
                     self.act(*client, Action::SubscribeWhere { filter, qos, condition });
                 }
             }
+
             self.operations.push(Operation::Checkpoint);
         }
+
         for client in subscribers {
             self.act(client, Action::Unsubscribe { filter });
             self.act(client, Action::Unsubscribe { filter: overlapping });
@@ -279,6 +304,7 @@ impl Generator {
         let filter = "$share/g/tasks";
         let members = self.mqtt_5_subscribers();
         let members = self.shuffled(members);
+
         let conditions = self.shuffled(Condition::ALL.to_vec());
         let first = Some(conditions[0]);
         let second = Some(conditions[1]);
@@ -286,11 +312,13 @@ impl Generator {
             let qos = self.qos(1);
             self.act(*client, Action::SubscribeWhere { filter, qos, condition });
         }
+
         for condition in [first, second, None, second, first] {
             self.publish_readings(topic, &members);
             let qos = self.qos(1);
             self.act(members[2], Action::SubscribeWhere { filter, qos, condition });
         }
+
         self.publish_readings(topic, &members);
         self.finish(&members, filter);
     }
@@ -302,11 +330,13 @@ impl Generator {
         let qos = self.qos(1);
         self.act(client, Action::SubscribeWhere { filter, qos, condition: Some(Condition::Hot) });
         self.act(client, Action::Disconnect { graceful: true });
+
         let publisher = self.other_than(&[client]);
         let qos = self.qos(1);
         let style = Style::Readings { paced: false };
         self.act(publisher, Action::Publish { topic: filter, qos, count: QUEUE_LIMIT * 2, style });
         self.operations.push(Operation::AwaitPublishers);
+
         let node = self.node();
         self.act(client, Action::Connect { node, clean_start: false });
         self.finish(&[client], filter);

@@ -85,10 +85,12 @@ fn full(count: usize) -> Counters {
 fn delivery_is_required_only_between_suback_and_unsubscribe() {
     let mut script = Script::with(&[]);
     script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1, condition: None });
+
     let early = script.send(Message { qos: 1, ..Message::default() });
     script.0.apply(Event::Subscribed { client: READER, filter: "t", qos: 1, condition: None });
     script.0.apply(Event::Acknowledged(early));
     script.publish(1, 1);
+
     let late = script.send(Message { qos: 1, ..Message::default() });
     script.0.apply(Event::Unsubscribing { client: READER, filter: "t" });
     script.0.apply(Event::Acknowledged(late));
@@ -113,6 +115,7 @@ fn a_qos_change_permits_no_loss_while_connected() {
         script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1, condition: None });
         script.publish(1, 1);
         script.0.apply(Event::Subscribed { client: READER, filter: "t", qos: 1, condition: None });
+
         if reconnects {
             script.0.apply(Event::Lost(READER));
             script.connect(READER, true);
@@ -131,8 +134,10 @@ fn a_full_queue_permits_only_counted_drops_beyond_its_limit() {
         script.receive(READER, 1, 0..received);
         script.verdict_with(counters)
     };
+
     assert_eq!(verdict(QueueFull::DropNewest, LIMIT, full(5)), []);
     assert_eq!(verdict(QueueFull::DropNewest, LIMIT, full(4)), [(Rule::Uncounted, 1)]);
+
     let uncounted_by_session = Counters { sessions: [(READER, 4)].into(), ..full(5) };
     assert_eq!(verdict(QueueFull::DropNewest, LIMIT, uncounted_by_session), [(Rule::Uncounted, 1)]);
     assert_eq!(verdict(QueueFull::DropOldest, LIMIT - 2, full(7)), [(Rule::Lost, 2)]);
@@ -146,6 +151,7 @@ fn a_group_keeps_its_backlog_when_a_member_goes_offline() {
     script.publish(1, count);
     script.0.apply(Event::Leaving(READER));
     script.receive(OTHER, 1, 0..count - 10);
+
     script.connect(READER, true);
     script.receive(READER, 1, count - 10..count - 3);
     assert_eq!(script.verdict_with(full(3)), [(Rule::Lost, 3)]);
@@ -201,6 +207,7 @@ fn the_will_of_a_takeover_comes_first() {
         let mut script = Script::with(&[(READER, "t", 1)]);
         let will = script.send(Message { qos: 1, will: true, ..Message::default() });
         let message = script.send(Message::default());
+
         script.0.apply(Event::Acknowledged(will));
         script.0.apply(Event::TookOver { will, message });
         order.into_iter().for_each(|id| script.receive(READER, u8::from(id == will), id..id + 1));
@@ -238,9 +245,11 @@ fn while_a_condition_changes_only_messages_that_pass_exactly_one_are_optional() 
         let mut script = Script::with(&[]);
         script.subscribe_where(READER, "t", 1, Some(Hot));
         script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1, condition: Some(Mild) });
+
         if is_after_suback {
             script.0.apply(Event::Subscribed { client: READER, filter: "t", qos: 1, condition: Some(Mild) });
         }
+
         script.publish_temps(1, &[temp]);
         script.receive(READER, 1, 0..usize::from(arrives));
         assert_eq!(script.verdict(), verdict, "{temp}, after SUBACK: {is_after_suback}");

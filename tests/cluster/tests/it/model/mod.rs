@@ -56,17 +56,20 @@ fn run_plan(seed: u64, plan: &Plan) -> Vec<Event> {
     let nodes = cluster.nodes.len();
     let driver::Outcome { violations, history, started } = driver::run(&mut cluster, plan);
     let mut operations = String::new();
+
     let rounds = rounds::split(&plan.operations).into_iter().zip(1_u32..);
     let numbered = rounds.flat_map(|(round, number)| round.iter().map(move |operation| (number, operation)));
     for (index, ((round, operation), at)) in numbered.zip(&started).enumerate() {
         writeln!(operations, "{index:4} {:6.2} s  round {round:<2} {operation:?}", at.as_secs_f64()).unwrap();
     }
+
     if violations.is_empty() {
         let operations = started.len();
         let seconds = started.last().map_or(0, Duration::as_secs);
         println!("seed {seed}: {operations} operations and {} events in {seconds} s, no violation", history.len());
         return history;
     }
+
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("model-{seed}.history"));
     let events: String = history.iter().map(|event| format!("{event:?}\n")).collect();
     std::fs::write(&file, events).unwrap();
@@ -109,6 +112,7 @@ fn condition_changes(plan: &Plan) -> BTreeSet<(&'static str, &'static str)> {
                 (false, true) => "persistent",
                 (false, false) => "clean",
             };
+
             let change = match (current.insert((client, filter), condition), condition) {
                 (Some(None), Some(_)) => Some("add"),
                 (Some(Some(old)), Some(new)) if old != new => Some("replace"),
@@ -117,9 +121,11 @@ fn condition_changes(plan: &Plan) -> BTreeSet<(&'static str, &'static str)> {
             };
             changes.extend(change.filter(|_| is_publishing).map(|change| (kind, change)));
         }
+
         is_publishing =
             matches!(operation, Operation::Client(_, Action::Publish { style: Style::Readings { paced: true }, .. }));
     }
+
     changes
 }
 
@@ -127,12 +133,14 @@ fn condition_changes(plan: &Plan) -> BTreeSet<(&'static str, &'static str)> {
 fn changing_conditions_lose_no_wanted_message_and_deliver_no_unwanted_one() {
     let plan = generator::generate_conditions(CONDITIONS_SEED);
     assert!(generator::generate(CONDITIONS_SEED).operations.ends_with(&plan.operations));
+
     let changes = condition_changes(&plan);
     for kind in ["clean", "persistent", "overlapping", "shared"] {
         for change in ["add", "replace", "remove"] {
             assert!(changes.contains(&(kind, change)), "the plan has no {change} on a {kind} subscription");
         }
     }
+
     let granted = run_plan(CONDITIONS_SEED, &plan).into_iter().filter_map(|event| match event {
         Event::Subscribed { condition, .. } => condition,
         _ => None,

@@ -86,6 +86,7 @@ impl<'a> Operator<'a> {
             let is_gone = listed["unanswered"] == json!([]) && !filters.any(|filter| matches(filter, topic));
             if is_gone { Ok(()) } else { Err(listed.to_string()) }
         });
+
         self.change("DELETE", POLICY, &Value::Null);
         self.await_decision(topic, true);
         (0..CLIENTS.len()).for_each(|client| self.await_resumed(&name(client)));
@@ -93,6 +94,7 @@ impl<'a> Operator<'a> {
 
     fn await_resumed(&self, client: &str) {
         let path = format!("clients/{client}/subscriptions");
+
         // Routes propagate in order, and a new subscription is confirmed once all nodes know its route.
         let barrier = format!("{path}/barrier-{client}");
         until(&format!("the subscriptions of {client} resume"), STEP_TIMEOUT, || {
@@ -103,6 +105,7 @@ impl<'a> Operator<'a> {
                 _ => self.call(self.members[0], "PUT", &barrier, &json!({"qos": 1})),
             }
         });
+
         self.change("DELETE", &barrier, &Value::Null);
     }
 
@@ -118,6 +121,7 @@ impl<'a> Operator<'a> {
 
     pub(super) fn restart(&mut self, member: usize, kill: bool, queue_limit: Option<u32>) {
         self.shared.history.record(Event::NodeChanging);
+
         let index = self.members[member % self.members.len()];
         let node = &mut self.cluster.nodes[index];
         if kill {
@@ -126,10 +130,12 @@ impl<'a> Operator<'a> {
             node.terminate();
             node.ended(STEP_TIMEOUT);
         }
+
         if let Some(limit) = queue_limit {
             self.shared.history.record(Event::QueueLimit(limit));
             node.set_variable("ROLLCALL_LIMITS__CLIENT_QUEUE_MESSAGES", &limit.to_string());
         }
+
         node.start();
         self.cluster.wait_node_ready(index);
     }
@@ -160,6 +166,7 @@ impl<'a> Operator<'a> {
             lengths.push(session["queued_messages"].as_u64().unwrap_or(0));
             counters.sessions.extend(session["dropped_messages"].as_u64().map(|dropped| (client, dropped as usize)));
         }
+
         for node in &self.members {
             for sample in
                 metrics::samples(self.cluster.nodes[*node].addresses.admin, "rollcall_messages_dropped_total")?
@@ -171,12 +178,14 @@ impl<'a> Operator<'a> {
                 }
             }
         }
+
         // Only the leader of an inbox group counts its drops, so a change of leader can lose some.
         let leaders = self.leaders()?;
         if leaders != self.leaders {
             self.shared.history.record(Event::NodeChanging);
             self.leaders = leaders;
         }
+
         Ok((lengths, counters))
     }
 

@@ -135,11 +135,13 @@ impl Model {
         let may_resume = resumable.is_some();
         let must_resume = resumable.is_some_and(|session| !session.ended);
         let detail = || format!("Session Present is {present} during operation {}", self.operation);
+
         if must_resume && !present {
             self.violations.add(Rule::SessionLost, name(client), detail);
         } else if present && !may_resume && !uncertain {
             self.violations.add(Rule::SessionInherited, name(client), detail);
         }
+
         // An inherited session continues, so that its subscriptions cause no further reports.
         if !(present && previous.is_some() && (may_resume || !uncertain)) {
             if let Some(previous) = self.current.insert(client, self.sessions.len()) {
@@ -147,9 +149,11 @@ impl Model {
                 session.ended = true;
                 session.subscriptions.iter_mut().for_each(|one| one.may.end = one.may.end.min(self.now));
             }
+
             let ended = CLIENTS[client].tenant && user < self.users_deleted;
             self.sessions.push(Session { client, ended, ..Session::default() });
         }
+
         let now = self.now;
         self.session(client).user = user;
         self.session(client).connections.push(now..NEVER);
@@ -161,23 +165,29 @@ impl Model {
         let session = &mut self.sessions[index];
         let Published { message, sent, .. } = &self.messages[id];
         let is_first = session.received.insert(id);
+
         let sources = session.sources(message, *sent);
         let Some(&group) = sources.first() else {
             let is_subscribed = session.matching(&message.topic, *sent).next().is_some();
             let rule = if is_subscribed { Rule::Unwanted } else { Rule::NotSubscribed };
             return self.violations.add(rule, name(client), || described);
         };
+
         let is_exactly_once = qos == 2 && !retain && session.is_persistent() && CLIENTS[message.publisher].persistent;
+
         // Each attempt to connect may leave the same will, and an unconfirmed one is reissued if its node fails.
         let is_repeated_will = message.will && (self.messages[id].attempts > 1 || self.round.disturbed);
+
         // A member that has changed its group may get a copy from each, and a delivery does not name its group.
         let is_checked = is_exactly_once && !is_repeated_will && sources.len() == 1;
         if is_checked && !self.exactly_once.insert((id, Recipient::new(index, group))) {
             self.violations.add(Rule::Duplicated, group.map_or_else(|| name(client), group_name), || described.clone());
         }
+
         if let Some(will) = self.round.wills.get(&id).filter(|will| !session.received.contains(will)) {
             self.round.overtaken.insert((*will, index));
         }
+
         // A will that waited in the inbox of an offline client may follow a live message of QoS 0.
         if is_first && self.round.overtaken.contains(&(id, index)) && session.is_connected(&(*sent..self.now)) {
             self.round.will_order.add(Rule::WillOrder, name(client), || described);
@@ -198,12 +208,14 @@ impl Model {
             let session = &mut self.sessions[index];
             session.extra_load = stragglers;
             session.dropped = counters.sessions.get(&session.client).copied().unwrap_or(0);
+
             for subscription in &mut session.subscriptions {
                 if self.round.denied.iter().any(|topic| subscription.matches(topic)) {
                     subscription.resume(self.now);
                 }
             }
         }
+
         let next = Round { first_message: self.messages.len(), counters_before: counters, ..Round::default() };
         let round = std::mem::replace(&mut self.round, next);
         if !round.disturbed {

@@ -13,6 +13,7 @@ pub(super) fn split(operations: &[Operation]) -> Vec<&[Operation]> {
         rounds.push(round);
         rest = later;
     }
+
     rounds
 }
 
@@ -28,6 +29,7 @@ pub(super) fn select(operations: &[Operation], selection: &str) -> Result<Vec<Op
         };
         (0..times).for_each(|_| selected.extend_from_slice(round));
     }
+
     Ok(selected)
 }
 

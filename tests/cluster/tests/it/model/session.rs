@@ -76,6 +76,7 @@ pub(super) fn matches(filter: &str, topic: &str) -> bool {
             _ => return false,
         }
     }
+
     levels.next().is_none()
 }
 
@@ -140,11 +141,13 @@ impl Session {
                 conditions: Vec::new(),
             });
         }
+
         for subscription in self.open(filter) {
             if subscription.group != group {
                 subscription.must.end = subscription.must.end.min(now);
                 continue;
             }
+
             subscription.conditions.push((now..NEVER, condition));
             if qos == 0 {
                 subscription.qos_0.push(now..NEVER);
@@ -158,9 +161,11 @@ impl Session {
                 subscription.may.end = now;
                 continue;
             }
+
             subscription.must.start = subscription.must.start.min(now);
             let replaced = subscription.conditions.iter_mut().filter(|(_, other)| *other != condition);
             replaced.for_each(|(span, _)| span.end = span.end.min(now));
+
             if qos > 0 {
                 subscription.qos_0.iter_mut().for_each(|span| span.end = span.end.min(now));
             }

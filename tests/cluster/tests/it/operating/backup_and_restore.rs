@@ -47,6 +47,7 @@ fn send(cluster: &Cluster, place: usize, file: &[u8]) -> http::Response {
 fn retained(cluster: &Cluster, place: usize, expected: usize) -> BTreeMap<String, Vec<u8>> {
     let mut subscriber = cluster.connect(place, &format!("reader-at-{place}"));
     subscriber.subscribe("kept/#").unwrap();
+
     let mut got = BTreeMap::new();
     while got.len() < expected {
         match subscriber.next(SOON) {
@@ -54,6 +55,7 @@ fn retained(cluster: &Cluster, place: usize, expected: usize) -> BTreeMap<String
             other => panic!("{other:?} after {got:?}"),
         }
     }
+
     got
 }
 
@@ -81,17 +83,21 @@ fn backed_up(file: &Path) -> BTreeMap<String, u64> {
     let cluster = Cluster::beside_others();
     put(&cluster, "users/later0", &json!({"password": MADE_LATER.1, "role": "client"}));
     put(&cluster, "block-rules/b", &json!({"kind": "client_id", "include": "blocked"}));
+
     let deny = json!({"effect": "deny", "actions": ["pub"], "resources": ["closed/#"]});
     put(&cluster, "policies/closed", &deny);
     put(&cluster, "policies/closed/place", &json!({"place": 0}));
+
     let ids: Vec<String> = (0..CLIENTS).map(|number| format!("device-{number}")).collect();
     let mut clients: Vec<Connection> = ids.iter().enumerate().map(|(n, id)| cluster.connect(n % 3, id)).collect();
     let _owing = cluster.connect_as(1, &user_connect(Version::V5, "owes").will("gone", "will", 0, false));
+
     cluster.connect(0, "left").disconnect().unwrap();
     subscribed(&cluster, 0, &persistent(Version::V5, "away"), "queued", 2).disconnect().unwrap();
     publish(&cluster, 1, "queued", 2, 0..10);
     Client::persistent(&cluster, 0, "conditional").subscribed("boiler", 1, &[HOT]).disconnect();
     publish_cold_and_hot(&cluster, 1);
+
     for number in 0..5 {
         let code = clients[0].publish_acknowledged(&format!("kept/{number}"), b"before", true).unwrap();
         assert!(ACCEPTED.contains(&code), "{code:#x}");
@@ -110,15 +116,18 @@ fn backed_up(file: &Path) -> BTreeMap<String, u64> {
                 publisher.publish_acknowledged("load/x", number.to_string().as_bytes(), true).unwrap();
             }
         });
+
         deadline::until("the load runs", SOON, || match changes.load(Ordering::SeqCst) {
             0..3 => Err("not yet".to_owned()),
             _ => Ok(()),
         });
+
         let taken = rollcall(&cluster, 1, ADMIN, &["backup", "--output", file.to_str().unwrap()]);
         stop.store(true, Ordering::SeqCst);
         load.join().unwrap();
         taken
     });
+
     assert!(during.0 == Some(0) && during.1.contains("backup"), "{during:?}");
     assert!(changes.load(Ordering::SeqCst) > 3, "it was no backup under load");
 
@@ -148,10 +157,12 @@ fn a_new_cluster_restores_a_backup_taken_under_load() {
     let served = |place: usize| cluster.status(place, "device-0").unwrap().status;
     assert_eq!(ALL.map(served), [503; 3], "an empty cluster is no answer");
     assert!(Connection::connect(cluster.nodes[0].addresses.mqtt, &user_connect(Version::V5, "early")).is_err());
+
     // What is no whole backup changes nothing: it is seen before it is sent, or else by the node.
     let mut flipped = whole.clone();
     let place = flipped.len() / 2;
     flipped[place] ^= 1;
+
     let bad = folder.path().join("bad.backup");
     std::fs::write(&bad, &flipped).unwrap();
     for (arguments, said) in [
@@ -161,8 +172,10 @@ fn a_new_cluster_restores_a_backup_taken_under_load() {
         let (code, text) = rollcall(&cluster, 0, ADMIN, &arguments);
         assert!(text.contains(said), "{code:?} {text}");
     }
+
     let answer = send(&cluster, 0, b"no backup at all, but long enough to be told from one");
     assert!(answer.status == 400 && answer.text().contains("bad_backup"), "{}", answer.text());
+
     ALL.iter().for_each(|place| says(&cluster, *place, "await_restore"));
 
     // One that breaks off is known for ever, by every node, over the death of one; and nobody is served.
@@ -177,29 +190,37 @@ fn a_new_cluster_restores_a_backup_taken_under_load() {
     // The same backup goes on where it was.
     let (code, text) = rollcall(&cluster, 2, ADMIN, &["restore", path]);
     assert!(code == Some(0) && text.contains("cluster \"scenarios\""), "{code:?} {text}");
+
     cluster.wait_ready();
     for id in epochs.keys() {
         cluster.assert_online(&ALL, id, false);
     }
+
     for id in ["left", "owes", "load"] {
         cluster.assert_online(&ALL, id, false);
     }
+
     let mut wills = cluster.connect(0, "hears");
     wills.subscribe("gone").unwrap();
+
     for place in ALL {
         let got = retained(&cluster, place, 5);
         assert!(got.len() == 5 && got.values().all(|payload| payload == b"before"), "{got:?}");
     }
+
     // A session has its subscription and its queue.
     publish(&cluster, 0, "queued", 2, 10..11);
     assert_gets(&mut resume(&cluster, 2, &persistent(Version::V5, "away")), 0..11);
+
     publish_cold_and_hot(&cluster, 2);
     Client::persistent(&cluster, 2, "conditional").assert_receives(&[1, 2]);
+
     // Accounts, policies and rules are those of the backup.
     let mqtt = cluster.nodes[1].addresses.mqtt;
     let (mut later, _) = Connection::connect(mqtt, &account_connect(MADE_LATER, Version::V5, "later")).unwrap();
     assert_eq!(later.publish_acknowledged("closed/x", b"", false).unwrap(), 0x87);
     assert!(Connection::connect(mqtt, &account_connect(USER, Version::V5, "blocked")).is_err());
+
     // Epochs go on above all that were told, and status answers follow.
     for (id, before) in &epochs {
         let mut client = cluster.connect(2, id);
@@ -207,14 +228,18 @@ fn a_new_cluster_restores_a_backup_taken_under_load() {
         assert!(answer.online && answer.epoch.unwrap() > *before, "{id}: {answer:?} after {before}");
         client.ping().unwrap();
     }
+
     // Whoever was connected with a will had it told, once.
     assert_hears(&mut wills, "gone", b"will", WILLS_WITHIN);
+
     let again = rollcall(&cluster, 0, ADMIN, &["restore", path]);
     assert!(again.0 == Some(1) && again.1.contains("was already restored into"), "{again:?}");
+
     // And what was restored is kept as anything else is.
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.start_all();
     assert_eq!(retained(&cluster, 1, 5).len(), 5);
+
     for place in ALL {
         let metrics = http::request(cluster.nodes[place].addresses.admin, "GET", "/metrics", &[]).unwrap().text();
         let broken = metrics
@@ -230,6 +255,7 @@ fn a_restore_waits_for_nodes_that_are_still_starting() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("backup").display().to_string();
     assert_eq!(rollcall(&cluster, 0, ADMIN, &["backup", "--output", &file]).0, Some(0));
+
     drop(cluster);
     let cluster = Cluster::starting_for_restore(Options::beside_others());
     let (code, text) = rollcall(&cluster, 2, ADMIN, &["restore", &file]);

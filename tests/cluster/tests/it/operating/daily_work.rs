@@ -67,6 +67,7 @@ impl Running {
             text if text.ends_with('\n') => Ok(()),
             text => Err(text),
         });
+
         Running { process, stdout }
     }
 
@@ -117,6 +118,7 @@ fn subscriptions_are_managed(cluster: &Cluster) {
     await_output(cluster, 2, "subscriptions list worker", "$share/crew/jobs");
     await_output(cluster, 2, "subscriptions list", "worker");
     await_output(cluster, 2, "subscriptions groups --prefix crew", "worker");
+
     stdout(command(cluster, 1, "subscriptions add worker news/+"));
     await_output(cluster, 2, "topics --prefix news", "news/+");
     stdout(command(cluster, 1, "subscriptions remove worker news/+"));
@@ -128,6 +130,7 @@ fn nouns_share_their_verbs(cluster: &Cluster) {
     let file = NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     fs::write(path, r#"{"type": "http", "url": "http://127.0.0.1:9/", "enabled": false}"#).unwrap();
+
     for (noun, first, second, shown) in [
         ("users", "--new-password first", "--role viewer", "viewer"),
         ("devices", "--property plant=north", "--property plant=south", "south"),
@@ -139,6 +142,7 @@ fn nouns_share_their_verbs(cluster: &Cluster) {
         await_output(cluster, 0, &format!("{noun} show sample"), shown);
         await_output(cluster, 0, &format!("{noun} list"), "sample");
     }
+
     // The change of role has kept the password.
     let as_viewer = command(cluster, 0, "users remove sample --user sample --password first");
     assert_fails(as_viewer, "it is viewer, and this needs admin");
@@ -191,9 +195,11 @@ fn five_broken_devices_are_diagnosed(cluster: &Cluster) {
             let found = details["findings"].as_array().unwrap().iter().any(|finding| finding["cause"] == cause);
             if found { Ok(()) } else { Err(details.to_string()) }
         });
+
         let report = stdout(command(cluster, 1, &format!("clients show {id}")));
         assert!(report.starts_with("Findings\n") && report.contains(cause), "{report}");
     }
+
     await_output(cluster, 1, "sessions show sleepy", "order-2");
     let refusals = json_lines(&stdout(command(cluster, 1, "refusals --client-id typo --json")));
     assert_eq!((&refusals[0]["topic"], &refusals[0]["rule"]), (&json!("sensro/1"), &json!("no-typos")));
@@ -243,6 +249,7 @@ fn a_trace_covers_all_nodes(cluster: &Cluster) {
     let subscriber = Running::start(command(cluster, 2, "sub traced/# --count 1"));
     stdout(command(cluster, 1, "pub traced/1 hello"));
     subscriber.finish();
+
     deadline::until("both directions are traced", SOON, || {
         let text = trace.output();
         let packets: Vec<Value> = text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
@@ -251,6 +258,7 @@ fn a_trace_covers_all_nodes(cluster: &Cluster) {
         };
         if [("n2", "in"), ("n3", "out")].into_iter().all(has) { Ok(()) } else { Err(text) }
     });
+
     assert_eq!(stdout(command(cluster, 1, "trace --client-id silent --seconds 1")), "");
 }
 
@@ -267,8 +275,10 @@ fn block_rules_and_tokens_take_effect(cluster: &Cluster) {
     let [id, token] = ["id", "token"].map(|field| issued[field].as_str().unwrap());
     let listed = run("tokens list");
     assert!(listed.contains("dashboard") && !listed.contains(token), "{listed}");
+
     await_output(cluster, 0, &format!("status sleepy --token {token}"), "offline");
     await_output(cluster, 0, &format!("topics --token {token}"), "filter");
+
     let mut watch = command(cluster, 0, &format!("watch --client sleepy --json --token {token}"));
     let events = NamedTempFile::new().unwrap();
     let _watch = Process(watch.stdout(events.reopen().unwrap()).spawn().unwrap());
@@ -276,6 +286,7 @@ fn block_rules_and_tokens_take_effect(cluster: &Cluster) {
         text if text.contains("position") => Ok(()),
         text => Err(text),
     });
+
     run(&format!("tokens revoke {id}"));
     assert_fails(command(cluster, 0, &format!("status sleepy --token {token}")), "401");
     assert!(run("audit").contains("stolen"));
@@ -334,17 +345,21 @@ fn a_context_replaces_the_flags(cluster: &Cluster) {
         command.args(line.split(' ')).env_clear().env("XDG_CONFIG_HOME", home.path());
         command
     };
+
     let own = &cluster.nodes[0].addresses;
     let other = &cluster.nodes[1].addresses;
     let urls =
         format!("--admin-url http://{} --data-url http://{} --mqtt-url mqtt://{}", own.admin, own.http, own.mqtt);
     stdout(bare(&format!("context set test {urls} --user {} --password {}", ADMIN.0, ADMIN.1)));
+
     let file = home.path().join("rollcall/contexts.toml");
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+
     fs::write(&file, format!("\u{feff}{}", fs::read_to_string(&file).unwrap().replace('\n', "\r\n"))).unwrap();
     for line in ["nodes", "status a", "pub a x", "context list", "context show", "context show test --json"] {
         assert!(!stdout(bare(line)).contains(ADMIN.1), "{line}");
     }
+
     assert_fails(bare(&format!("nodes --url http://{}", other.admin)), "401");
     assert_fails(bare(&format!("nodes --user {} --password {}", USER.0, USER.1)), "403");
 
@@ -363,12 +378,14 @@ fn daily_work_needs_only_the_command_line() {
         ("packet_bytes_max", PACKET_BYTES),
         ("payload_bytes_max", PACKET_BYTES),
     ];
+
     let mut cluster = Cluster::start(Options { limits, ..Options::beside_others() });
     messages_arrive_unchanged(&cluster);
     subscriptions_are_managed(&cluster);
     five_broken_devices_are_diagnosed(&cluster);
     findings_follow_the_device(&cluster);
     a_trace_covers_all_nodes(&cluster);
+
     block_rules_and_tokens_take_effect(&cluster);
     each_command_needs_only_its_scope(&cluster);
     a_wrong_port_names_the_right_one(&cluster);

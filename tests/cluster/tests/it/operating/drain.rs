@@ -11,6 +11,7 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(20);
 #[test]
 fn a_terminated_node_takes_its_clients_offline_at_once_and_disturbs_nobody_else() {
     let mut cluster = Cluster::alone("measures the time to drain");
+
     // Once the leader of the cluster group, once not.
     for round in 0..2 {
         let leaving = (cluster.leader() + round) % 3;
@@ -25,8 +26,10 @@ fn a_terminated_node_takes_its_clients_offline_at_once_and_disturbs_nobody_else(
             let packets = client.to_the_end(STOPPED_WITHIN).unwrap();
             assert_eq!(packets.len(), 1, "{packets:?}");
             assert_eq!(packets[0].kind(), kind::DISCONNECT);
+
             let body = &packets[0].body;
             assert_eq!(body.first(), Some(&0x8b), "{body:x?}");
+
             let other = cluster.nodes[others[0]].addresses.mqtt.to_string();
             let named = body.windows(other.len()).any(|bytes| bytes == other.as_bytes());
             assert!(named && body.contains(&0x1c), "where else to go: {body:x?}");

@@ -40,6 +40,7 @@ fn replicas_at(cluster: &Cluster, place: usize) -> BTreeSet<u32> {
 fn each_partition_has_three_replicas_and_leaders_stand_on_at_least_three_nodes(cluster: &Cluster) {
     let copies: usize = ALL.iter().map(|place| replicas_at(cluster, *place).len()).sum();
     assert_eq!(copies, usize::from(PARTITIONS) * 3);
+
     deadline::until("leaders stand on three nodes", WITHIN, || {
         let led: Vec<Vec<String>> = ALL.iter().map(|place| cluster.led_by(*place)).collect::<Result<_, _>>()?;
         let leading = led.iter().filter(|groups| groups.iter().any(|g| g.contains("partition"))).count();
@@ -54,6 +55,7 @@ fn a_node_serves_partitions_of_which_it_holds_no_replica(cluster: &Cluster) {
     for number in 0..48 {
         let id = format!("device-{number}");
         let owner = number % 4;
+
         // The claim is forwarded where the owner holds no replica.
         let mut old = connect(cluster, owner, &id);
         for place in ALL {
@@ -61,9 +63,11 @@ fn a_node_serves_partitions_of_which_it_holds_no_replica(cluster: &Cluster) {
             assert!(answer.online, "{id} at n{}: {answer:?}", place + 1);
             without_replica += usize::from(!held[place].contains(&answer.partition));
         }
+
         // And it learns that it was displaced.
         let new = connect(cluster, (owner + 1) % 4, &id);
         assert_closed(&mut old, 0x8e, WITHIN);
+
         new.disconnect().unwrap();
         cluster.wait_online(&ALL, &id, false, WITHIN);
     }
@@ -76,6 +80,7 @@ fn a_killed_node_of_four_takes_no_partition_with_it(cluster: &mut Cluster) {
         let mut devices: Vec<_> =
             (0..24).map(|number| connect(cluster, number % 4, &format!("v{victim}-{number}"))).collect();
         cluster.nodes[victim].kill();
+
         for (number, device) in devices.iter_mut().enumerate() {
             let id = format!("v{victim}-{number}");
             let owner = number % 4;
@@ -87,11 +92,14 @@ fn a_killed_node_of_four_takes_no_partition_with_it(cluster: &mut Cluster) {
                         return Err(format!("connected: {is_there}, and n{} says {answer:?}", place + 1));
                     }
                 }
+
                 Ok(())
             });
         }
+
         cluster.nodes[victim].start();
         cluster.wait_ready();
+
         for (number, device) in devices.iter_mut().enumerate() {
             let answer = cluster.answer(victim, &format!("v{victim}-{number}"));
             let owner = number % 4;

@@ -37,29 +37,37 @@ fn a_large_cluster_loses_four_nodes_one_after_another_and_recovers() {
         lease_ms: 5_000,
         ..Options::alone("measures the recovery of many nodes")
     });
+
     let mut devices: BTreeMap<_, _> = (0..nodes).map(|place| (place, device_on(&cluster, place))).collect();
     let mut fleet = Fleet::away_from(&cluster, nodes - 1, "news");
     let mut lost = Vec::new();
     for _ in 0..LOSSES {
         assert_all_serve(&cluster, &mut devices);
+
         // Every node depends on the leader of the cluster group.
         let victim = cluster.leader();
         let name = cluster.nodes[victim].name.clone();
         let led = cluster.led_by(victim).unwrap().len();
         fleet.queue(&cluster, victim, 1, 10);
         cluster.nodes[victim].kill();
+
         let killed = Instant::now();
         devices.remove(&victim);
+
         let survivors: Vec<usize> = devices.keys().copied().collect();
         cluster.wait_online(&survivors, &format!("device-{victim}"), false, cluster.offline_within());
+
         let offline = killed.elapsed();
         assert_all_serve(&cluster, &mut devices);
+
         let leave = ["leave", &name, "--wait", "--timeout-s", "90"];
         let (code, text) = outcome(cli(&cluster, (survivors[0], OPERATOR), &leave).output());
         assert_eq!(code, Some(0), "{text}");
+
         println!("{name} led {led} groups: offline after {offline:.1?}, replaced after {:.1?}", killed.elapsed());
         lost.push(name);
     }
+
     for name in lost {
         let place = cluster.add_node(&name);
         cluster.wait_node_ready(place);
@@ -67,5 +75,6 @@ fn a_large_cluster_loses_four_nodes_one_after_another_and_recovers() {
         assert_all_serve(&cluster, &mut devices);
     }
     assert_eq!(devices.len(), nodes);
+
     fleet.collect(&cluster, cluster.nodes.len() - 1);
 }

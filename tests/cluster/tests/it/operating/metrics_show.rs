@@ -58,14 +58,17 @@ fn questions_messages_and_what_is_stored_for_them_are_counted(cluster: &Cluster)
     let mut publisher = cluster.connect(0, "publisher");
     let mut subscriber = cluster.connect(1, "subscriber");
     subscriber.subscribe_at("counted", 2).unwrap();
+
     for qos in 0..3 {
         for number in 0..MESSAGES {
             let id = u16::try_from(number + 1).unwrap();
             publisher.send_publish("counted", b"x", qos, id).unwrap();
+
             let mut waiting = BTreeSet::new();
             if qos > 0 {
                 waiting.insert(id);
             }
+
             while !waiting.is_empty() {
                 let Arrival::Packet(packet) = publisher.next(SOON) else {
                     panic!("message {number} is not acknowledged")
@@ -74,6 +77,7 @@ fn questions_messages_and_what_is_stored_for_them_are_counted(cluster: &Cluster)
             }
         }
     }
+
     for qos in 0..3 {
         let label = format!("qos=\"{qos}\"");
         tells(cluster, 0, "rollcall_messages_received_total", &label, f64::from(MESSAGES));
@@ -114,10 +118,12 @@ fn leases_and_fences_are_told(cluster: &mut Cluster) {
         let left = total(cluster, place, "rollcall_lease_remaining_seconds", "");
         assert!(left > 0.0 && left <= cluster.lease().as_secs_f64(), "n{}: {left} s of its lease", place + 1);
     }
+
     let partitions = 3.0;
     let fences = |cluster: &Cluster, places: &[usize]| -> f64 {
         places.iter().map(|place| total(cluster, *place, "rollcall_fences_total", "")).sum()
     };
+
     let survivors = [0, 1];
     let before = fences(cluster, &survivors);
     cluster.nodes[2].kill();

@@ -40,8 +40,10 @@ fn a_restarted_node_stays_ready_while_leaderships_move_back_to_it() {
         0 => Err("it leads none".to_owned()),
         _ => Ok(()),
     });
+
     cluster.nodes[1].terminate();
     assert!(cluster.nodes[1].ended(SOON).success());
+
     cluster.nodes[1].kill();
     cluster.nodes[1].start();
     cluster.wait_node_ready(1);

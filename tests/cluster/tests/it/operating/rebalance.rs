@@ -70,10 +70,12 @@ fn a_drain_that_is_undone_keeps_the_clients_that_it_has_not_moved() {
     let mut cluster = Cluster::beside_others();
     let mut clients: Vec<_> = (0..260).map(|n| cluster.connect(0, &format!("device-{n}"))).collect();
     assert_eq!(run(&cluster, 1, &["drain", "n1"]).0, Some(0));
+
     clients[255].to_the_end(TIMEOUT).unwrap();
     let _moved = cluster.connect(1, "device-255");
     clients[256].to_the_end(TIMEOUT).unwrap();
     assert_eq!(run(&cluster, 1, &["drain", "n1", "--undo"]).0, Some(0));
+
     cluster.wait_ready();
     clients[259].ping().unwrap();
     cluster.connect(0, "late").ping().unwrap();
@@ -85,10 +87,12 @@ fn a_drain_warns_if_the_other_nodes_lack_open_files() {
     cluster.nodes[2].kill();
     cluster.nodes[2].limit_open_files(640);
     cluster.start_all();
+
     let count = total(&cluster, 2, "rollcall_connections_capacity", "") as usize + 3;
     let _clients: Vec<_> = (0..count).map(|n| cluster.connect(1, &format!("device-{n}"))).collect();
     let (code, text) = run(&cluster, 2, &["drain", "n1"]);
     assert!(code == Some(0) && !text.contains("open files"), "{text}");
+
     wait_for_status(&cluster, &format!("connections: n2 {count}, n3 0"));
     let (code, text) = run(&cluster, 2, &["drain", "n2"]);
     assert!(code == Some(0) && text.contains("open files for only") && text.contains("about 3 of its"), "{text}");

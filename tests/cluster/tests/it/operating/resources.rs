@@ -44,19 +44,25 @@ fn resources_reach_every_node_survive_restart_and_restore_and_need_format_7() {
     let mut cluster = Cluster::beside_others();
     assert_cli(&cluster, &["resources", "kinds"], 0, "enhancement-rules");
     assert_cli(&cluster, &["resources", "delete", "users", "user0"], 1, "unknown kind \"users\"; use one of: ");
+
     for name in ["b", "gone"] {
         assert_cli(&cluster, &["resources", "put", KIND, name, file], 0, "is stored");
     }
+
     assert_cli(&cluster, &["resources", "get", KIND, "b"], 0, "\"enabled\": true");
     assert_cli(&cluster, &["resources", "list", KIND], 0, "gone");
     assert_cli(&cluster, &["resources", "delete", KIND, "gone", "--json"], 0, "\"deleted\":true");
+
     let created = call(&cluster, (1, ADMIN), "PUT", &format!("{KIND}/a"), &rule);
     assert_eq!(created.status, 201, "{}", created.text());
+
     let listed = get(&cluster, 1, KIND);
     let revisions: Vec<_> = listed["items"].as_array().unwrap().iter().map(|item| &item["revision"]).collect();
     assert_eq!(revisions, [4, 1]);
+
     let record = &get(&cluster, 1, "audit?limit=1")["audit"][0];
     assert_eq!((&record["action"], &record["object"]), (&json!("put_resource"), &json!(format!("{KIND}/a"))));
+
     wait_until_all_list(&cluster, &listed);
 
     cluster.nodes.iter_mut().for_each(|node| node.kill());

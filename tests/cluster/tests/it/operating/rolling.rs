@@ -21,6 +21,7 @@ fn longest_silence(cluster: &Cluster, asked: &[usize], id: &str, stop: &AtomicBo
             }
         }
     }
+
     longest.max(last.elapsed())
 }
 
@@ -37,6 +38,7 @@ fn a_rolling_restart_loses_nothing_and_pauses_service_only_briefly() {
         let stop = AtomicBool::new(false);
         let leaving = &cluster.nodes[place];
         leaving.terminate();
+
         let silence = std::thread::scope(|scope| {
             let _stops = StopsThreads::by(|| stop.store(true, Ordering::SeqCst));
             let asking = scope.spawn(|| longest_silence(&cluster, &others, &witness, &stop));
@@ -47,12 +49,15 @@ fn a_rolling_restart_loses_nothing_and_pauses_service_only_briefly() {
                 back.ping().unwrap();
                 cluster.wait_online(&others, &id, true, SOON);
             }
+
             stop.store(true, Ordering::SeqCst);
             asking.join().unwrap()
         });
         assert!(silence < Duration::from_secs(1), "n{}: no answer for {silence:?}", place + 1);
+
         let status = cluster.nodes[place].ended(SOON);
         assert!(status.success(), "{status}");
+
         cluster.nodes[place].start();
         cluster.wait_ready();
         staying.ping().unwrap();
@@ -66,7 +71,9 @@ fn a_rolling_restart_loses_nothing_and_pauses_service_only_briefly() {
 fn connects_go_on_when_a_node_dies() {
     const CLIENTS: usize = 200;
     const THREADS: usize = 20;
+
     let mut cluster = Cluster::start(Options::alone("measures interruptions"));
+
     // Once the leader of the cluster group, once not.
     for round in 0..2 {
         let victim = (cluster.leader() + round) % 3;
@@ -74,6 +81,7 @@ fn connects_go_on_when_a_node_dies() {
         let mut healthy: Vec<_> =
             (0..10).map(|n| cluster.connect(others[n % 2], &format!("healthy-{victim}-{n}"))).collect();
         cluster.nodes[victim].kill();
+
         let over = Instant::now() + cluster.offline_within();
         let stop = AtomicBool::new(false);
         let tried = AtomicUsize::new(0);
@@ -83,6 +91,7 @@ fn connects_go_on_when_a_node_dies() {
             for thread in 0..THREADS {
                 let cluster = &cluster;
                 let others = &others;
+
                 let stop = &stop;
                 let tried = &tried;
                 let failed = &failed;
@@ -94,28 +103,34 @@ fn connects_go_on_when_a_node_dies() {
                             let counts = Instant::now() >= over;
                             let to = cluster.nodes[others[(n + round) % 2]].addresses.mqtt;
                             let connected = Connection::connect(to, &user_connect(Version::V5, &id));
+
                             if counts {
                                 tried.fetch_add(1, Ordering::SeqCst);
                                 failed.fetch_add(usize::from(connected.is_err()), Ordering::SeqCst);
                             }
                         }
+
                         round += 1;
                     }
                 });
             }
+
             deadline::until("enough connects after the lease", SOON * 3, || {
                 let tried = tried.load(Ordering::SeqCst);
                 if tried >= 2_000 { Ok(()) } else { Err(format!("{tried}")) }
             });
             stop.store(true, Ordering::SeqCst);
         });
+
         let tried = tried.into_inner();
         let failed = failed.into_inner();
         assert!(failed * 1_000 <= tried, "n{} dead: {failed} of {tried} connects failed", victim + 1);
+
         for (n, connection) in healthy.iter_mut().enumerate() {
             connection.ping().unwrap_or_else(|error| panic!("healthy-{victim}-{n}: {error}"));
             cluster.assert_online(&others, &format!("healthy-{victim}-{n}"), true);
         }
+
         cluster.nodes[victim].start();
         cluster.wait_ready();
     }

@@ -39,8 +39,10 @@ impl Drop for Volume {
 fn back_up(cluster: &Cluster, directory: &Path, keep: &str, succeeds: bool) -> Vec<PathBuf> {
     let mut command = cli(cluster, (0, ADMIN), &["backup", "--keep", keep, "--directory"]);
     command.arg(directory).env_remove("ROLLCALL_USER").env_remove("ROLLCALL_PASSWORD").env("ROLLCALL_TOKEN", TOKEN);
+
     let (code, text) = outcome(command.output());
     assert_eq!(code == Some(0), succeeds, "{text}");
+
     let mut files: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "backup"));
     files.sort();
@@ -60,11 +62,14 @@ fn a_full_volume_loses_old_backups_but_never_the_last(cluster: &Cluster) {
     let first = back_up(cluster, path, "9", true);
     volume.fill("other");
     assert_eq!(back_up(cluster, path, "9", false), first);
+
     // As if an interrupted run had filled the volume.
     fs::rename(path.join("other"), path.join(".rollcall.part")).unwrap();
     assert_eq!(back_up(cluster, path, "9", true).len(), 2);
+
     let before = back_up(cluster, path, "9", true);
     volume.fill("other");
+
     let after = back_up(cluster, path, "9", true);
     assert!(!after.contains(&before[0]) && after.contains(&before[2]) && after.last() > before.last(), "{after:?}");
 }
@@ -84,6 +89,7 @@ fn the_backup_token_only_takes_backups_and_only_stored_ones_reset_the_age() {
         let response = http::request(address, method, path, &[("Authorization", format!("Bearer {token}").as_str())]);
         assert_eq!(response.unwrap().status, 401, "{method} {path}");
     }
+
     assert!(cli(&cluster, (0, ADMIN), &["backup", "--output", "-"]).output().unwrap().status.success());
     assert_eq!(age(&cluster), None);
 

@@ -23,6 +23,7 @@ fn a_mismatch_is_reported_and_a_rotation_keeps_every_node_ready() {
         let text = http::request(cluster.nodes[0].addresses.admin, "GET", "/readyz", &[])?.text();
         if text.contains("the cluster secret differs") { Ok(()) } else { Err(text) }
     });
+
     cluster.wait_node_ready(1);
     for accepted in ["a secret of the scenarios", ""] {
         for place in ALL {

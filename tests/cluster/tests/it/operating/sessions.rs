@@ -19,6 +19,7 @@ fn away(cluster: &Cluster, connect: &Connect, filters: &[&str]) {
     for filter in filters {
         connection.subscribe_at(filter, 1).unwrap();
     }
+
     connection.disconnect().unwrap();
     becomes(json!(false), || {
         json_of(&ask(cluster, "GET", &format!("sessions/{}", connect.client_id())))["connected"].take()
@@ -137,6 +138,7 @@ fn policies_and_the_subscription_limit_apply_to_offline_sessions() {
 #[test]
 fn a_backup_stores_each_message_once_and_a_repeated_restore_adds_no_duplicates() {
     const LARGE: usize = 200_000;
+
     // With one replica, the node that is asked has only one of the three inbox groups.
     let options = || Options { replicas: 1, ..Options::beside_others() };
     let devices: Vec<_> = (0..24)
@@ -144,15 +146,18 @@ fn a_backup_stores_each_message_once_and_a_repeated_restore_adds_no_duplicates()
             account_connect(("later", "a password"), Version::V311, &format!("device-{number}")).persistent(false)
         })
         .collect();
+
     let file = {
         let cluster = Cluster::start(options());
         let user = json!({"role": "client", "password": "a password"});
         assert_eq!(call(&cluster, (0, ADMIN), "PUT", "users/later", &user).status, 201);
+
         devices.iter().for_each(|device| subscribed(&cluster, 0, device, "t", 2).disconnect().unwrap());
         let mut publisher = cluster.connect(0, "large");
         for byte in 0..8 {
             assert_eq!(publisher.publish_acknowledged("t", &vec![byte; LARGE], false), Ok(0));
         }
+
         publish(&cluster, 2, "t", 2, 0..5);
         ask(&cluster, "GET", "backup").body
     };
@@ -164,10 +169,13 @@ fn a_backup_stores_each_message_once_and_a_repeated_restore_adds_no_duplicates()
     let send = |bytes: &[u8]| http::post(admin, "/api/v1/backup", &[("Authorization", &authorization)], bytes).unwrap();
     let truncated = send(&file[..file.len() / 2]);
     assert_eq!(truncated.status, 400, "{}", truncated.text());
+
     let restored = parsed(&send(&file));
     assert_eq!((&restored["sessions"], &restored["queued_messages"]), (&json!(24), &json!(24 * 13)));
+
     cluster.wait_ready();
     publish(&cluster, 0, "t", 2, 5..6);
+
     for device in &devices {
         let mut connection = resume(&cluster, 1, device);
         (0..8).for_each(|byte| assert!(next_message(&mut connection, WITHIN).payload == vec![byte; LARGE]));

@@ -46,6 +46,7 @@ impl TraceService for Collector {
             let Some(Value::StringValue(node)) = node.and_then(|node| node.value.clone()?.value) else {
                 panic!("no instance is named: {attributes:?}");
             };
+
             let spans = resource.scope_spans.into_iter().flat_map(|scope| scope.spans);
             self.0.lock().unwrap().extend(spans.map(|span| Told {
                 node: node.clone(),
@@ -55,6 +56,7 @@ impl TraceService for Collector {
                 parent: hex(&span.parent_span_id),
             }));
         }
+
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
 }
@@ -64,6 +66,7 @@ impl Collector {
     fn start(&self) -> SocketAddr {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
+
         let address = listener.local_addr().unwrap();
         let service = TraceServiceServer::new(self.clone());
         std::thread::spawn(move || {
@@ -74,6 +77,7 @@ impl Collector {
                 Server::builder().serve_with_incoming(service, incoming).await.unwrap();
             });
         });
+
         address
     }
 
@@ -87,6 +91,7 @@ impl Collector {
             }
             way
         });
+
         ways.into_iter().find(|way| is_wanted(way)).ok_or_else(|| format!("{told:?}"))
     }
 }
@@ -97,6 +102,7 @@ fn a_connect_and_a_query_each_form_one_trace_across_nodes() {
     let endpoint = collector.start();
     let more = format!("[telemetry]\notlp_endpoint = \"http://{endpoint}\"\ntrace_one_in = 1\n");
     let cluster = Cluster::start(Options { more, ..Options::beside_others() });
+
     // Of so many ids some belong to partitions that another node leads.
     let _held: Vec<_> = (0..12).map(|device| cluster.connect(0, &format!("traced{device}"))).collect();
     let names = |way: &[Told]| way.iter().map(|span| span.name.clone()).collect::<Vec<_>>();
@@ -106,6 +112,7 @@ fn a_connect_and_a_query_each_form_one_trace_across_nodes() {
             && way[2].node == "n1"
             && way[0].node != "n1"
     };
+
     let way =
         until("a CONNECT is traced to the leader", Duration::from_secs(20), || collector.way_up("commit", crossed));
     assert!(way.iter().all(|span| span.trace == way[0].trace), "{way:?}");
@@ -120,6 +127,7 @@ fn a_connect_and_a_query_each_form_one_trace_across_nodes() {
         let answer = cluster.request(2, "GET", &status_target(&format!("traced{device}")), &headers).unwrap();
         assert_eq!(answer.text(), r#"{"online":true}"#);
     }
+
     let crossed = |way: &[Told]| {
         names(way) == ["answer a node", "read point", "status query"] && way[0].node != "n3" && way[0].trace == trace
     };

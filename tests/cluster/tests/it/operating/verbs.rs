@@ -55,15 +55,18 @@ fn first_column(table: &str) -> Vec<&str> {
 
 fn clients_are_listed_by_what_is_wanted_of_them_and_kicked(cluster: &Cluster) {
     let operator = Operator { cluster, place: 1, account: OPERATOR };
+
     // A client chooses its id, and an operator looks at it.
     let steering = "verb/\u{1b}[2J\u{9b}2J";
     let mut clients: Vec<Connection> =
         ["verb/1", "verb/2", steering].iter().zip(ALL).map(|(id, place)| cluster.connect(place, id)).collect();
     let listed = operator.says(&["clients", "--prefix", "verb/", "--online"]);
     assert_eq!(first_column(&listed), ["verb/\\u{1b}[2J\\u{9b}2J", "verb/1", "verb/2"], "{listed}");
+
     let row: Vec<&str> = listed.lines().nth(2).unwrap().split_whitespace().collect();
     assert_eq!(row[..5], ["verb/1", "online", "n1", USER.0, "5"]);
     assert!(row[5].starts_with("20") && row[5].ends_with('Z'), "since when, as people read it: {}", row[5]);
+
     for (filter, found) in [
         (&["--node", "n2"][..], &["verb/2"][..]),
         (&["--username", USER.0, "--limit", "2"], &["verb/\\u{1b}[2J\\u{9b}2J", "verb/1"]),
@@ -72,6 +75,7 @@ fn clients_are_listed_by_what_is_wanted_of_them_and_kicked(cluster: &Cluster) {
     ] {
         assert_eq!(first_column(&operator.says(&[&["clients", "--prefix", "verb/"], filter].concat())), found);
     }
+
     let json = operator.says(&["clients", "--prefix", "verb/", "--json"]);
     assert!(json.chars().all(|c| c == '\n' || !c.is_control()), "{json:?}");
     assert_eq!(serde_json::from_str::<Value>(json.lines().next().unwrap()).unwrap()["client_id"], steering);
@@ -101,6 +105,7 @@ fn a_device_that_does_not_come_in_is_found_from_any_node(cluster: &Cluster) {
     for _ in 0..2 {
         assert!(Connection::connect(cluster.nodes[0].addresses.mqtt, &wrong).is_err());
     }
+
     let operator = Operator { cluster, place: 2, account: OPERATOR };
     deadline::until("it is told", SOON, || {
         let told = operator.says(&["refusals", "lost/1", "--json"]);
@@ -117,29 +122,37 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
     let operator = Operator { cluster, place: 0, account: OPERATOR };
     assert_eq!(admin.says(&["users", "add", "clerk", "--role", "viewer"]), "clerk is added with role viewer\n");
     assert!(admin.refuses(&["users", "add", "clerk"]).contains("412"), "it keeps what it has");
+
     let clerk = Operator { account: ("clerk", "secret9"), ..operator };
     assert!(clerk.refuses(&["drain", "n1"]).contains("403"));
     assert_eq!(admin.json(&["users", "role", "clerk", "operator"]), json!({"username": "clerk", "role": "operator"}));
+
     let listed = clerk.says(&["users", "list"]);
     assert!(listed.lines().any(|line| line.starts_with("clerk") && line.ends_with("operator")), "{listed}");
     assert!(admin.refuses(&["users", "role", "nobody-there", "viewer"]).contains("404"));
+
     admin.says(&["users", "password", "clerk", "--new-password", "another"]);
     assert!(clerk.refuses(&["nodes"]).contains("401"), "the old password is none any more");
+
     let clerk = Operator { account: ("clerk", "another"), ..operator };
     assert_eq!(clerk.json(&["nodes"])["nodes"].as_array().unwrap().len(), 3);
     assert_eq!(admin.json(&["users", "remove", "clerk"]), json!({"username": "clerk", "removed": true}));
     assert!(operator.refuses(&["users", "add", "other"]).contains("403"), "an operator has no say in that");
 
     let folder = tempfile::tempdir().unwrap();
+
     // Nobody knows a password any more: whoever has the cluster's secret on a node's machine is let in.
     let node = folder.path().join("node.toml");
     let other = folder.path().join("other.toml");
     std::fs::write(&node, "[cluster]\nsecret = \"a secret of the scenarios\"\n").unwrap();
     std::fs::write(&other, "[cluster]\nsecret = \"another secret\"\n").unwrap();
+
     let nobody = Operator { account: ("nobody", "knows"), ..operator };
     assert!(nobody.refuses(&["users", "add", "again", "--as-node", other.to_str().unwrap()]).contains("401"));
+
     let added = nobody.says(&["users", "add", "again", "--role", "admin", "--as-node", node.to_str().unwrap()]);
     assert_eq!(added, "again is added with role admin\n");
+
     admin.says(&["users", "remove", "again"]);
     std::fs::write(
         &other,
@@ -150,12 +163,15 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
 
     let file = folder.path().join("policies.json");
     std::fs::write(&file, r#"[{"name":"no-home","effect":"deny","actions":["sub"],"resources":["home/#"]}]"#).unwrap();
+
     let explain = ["policies", "explain", "sub", "home/1", "--client-id", "c", "--username", USER.0];
     assert_eq!(admin.says(&["policies", "set", file.to_str().unwrap()]), "no-home is set\n");
     assert_eq!(first_column(&admin.says(&["policies", "list"])).last(), Some(&"no-home"));
     assert_eq!(admin.says(&explain), "allowed by policy all-others-may\n");
+
     let last = admin.says(&["policies", "list"]).lines().count() - 2;
     assert!(admin.says(&["policies", "place", "no-home", "99"]).contains(&format!("is now at position {last} ")));
+
     admin.says(&["policies", "place", "no-home", "0"]);
     for (fields, named) in [
         (r#""actions":["publish"]"#, "unknown action \"publish\""),
@@ -166,6 +182,7 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
         let error = admin.refuses(&["policies", "set", file.to_str().unwrap()]);
         assert!(error.contains(named), "{error}");
     }
+
     assert_eq!(first_column(&admin.says(&["policies", "list"])).first(), Some(&"no-home"));
     assert_eq!(admin.says(&explain), "denied by policy no-home\n");
     assert_eq!(admin.json(&["policies", "show", "no-home"])["effect"], "deny");
@@ -180,6 +197,7 @@ fn commands_drain_and_undrain_nodes_and_set_the_log_level() {
         more: "[telemetry]\nlog_format = \"json\"\n".to_owned(),
         ..Options::beside_others()
     });
+
     let operator = Operator { cluster: &cluster, place: 0, account: OPERATOR };
     let state = |name: &str| {
         let nodes = operator.says(&["nodes"]);
@@ -188,18 +206,22 @@ fn commands_drain_and_undrain_nodes_and_set_the_log_level() {
     };
     assert_eq!(state("n3"), "alive");
     assert!(operator.says(&["drain", "n3"]).starts_with("n3 is drained"));
+
     let is = |wanted: &str| {
         deadline::until(wanted, SOON, || match state("n3") {
             state if state == wanted => Ok(()),
             other => Err(other),
         });
     };
+
     // "draining" comes before it, for as long as the node has clients to ask: it has none.
     is("drained");
     operator.says(&["drain", "n2"]);
     assert!(operator.refuses(&["leave", "n1"]).contains("last node that serves clients"));
+
     operator.says(&["drain", "n2", "--undo"]);
     assert_eq!(operator.json(&["drain", "n3", "--undo"]), json!({"name": "n3", "draining": false}));
+
     is("alive");
     assert_eq!(operator.json(&["join", "n3"]), json!({"name": "n3", "state": "joined"}));
     assert!(operator.refuses(&["drain", "n9"]).contains("404"));
@@ -235,10 +257,12 @@ fn all_clients_reconnect_after_a_storm_and_every_status_is_correct() {
         line.extend(["--status-rate", "200"].into_iter().chain(more.split_whitespace()));
         user.json(&line)
     };
+
     let back = storm("--mqtt-version 5");
     assert_eq!((&back["returned"]["back"], &back["lost"]), (&json!(150), &json!(0)), "{back}");
     assert!(back["returned"]["all_back_s"].as_f64().is_some_and(|s| s > 0.0), "{back}");
     assert_eq!(back["status"]["false_when_back"], 0, "{back}");
+
     let gone = storm("--stay-away --share 50");
     assert!(gone["dropped"] == 75 && gone["status"]["all_false_s"].as_f64().is_some_and(|s| s > 0.0), "{gone}");
 }

@@ -26,6 +26,7 @@ fn every_version_connects_over_tcp_and_websocket_and_is_online_on_every_node(clu
             cluster.assert_online(&ALL, &id, true);
         }
     }
+
     for connection in &mut open {
         connection.ping().unwrap();
     }
@@ -101,9 +102,11 @@ fn a_silent_connection_is_closed_after_the_connect_timeout() {
     let mut silent = Connection::open(cluster.nodes[0].addresses.mqtt, Version::V311).unwrap();
     let mut halting = Connection::open(cluster.nodes[0].addresses.mqtt, Version::V311).unwrap();
     halting.send(&[0x10, 0x20, 0]).unwrap();
+
     for connection in [&mut silent, &mut halting] {
         assert!(matches!(connection.next(Duration::from_secs(4)), Arrival::Closed(rest) if rest.is_empty()));
     }
+
     let took = began.elapsed();
     assert!(took >= Duration::from_millis(1_400) && took < Duration::from_secs(3), "closed after {took:?}");
 }
@@ -112,11 +115,13 @@ fn a_silent_connection_is_closed_after_the_connect_timeout() {
 fn a_will_is_published_once_when_the_connection_is_lost_and_not_after_a_clean_disconnect(cluster: &Cluster) {
     let mut watcher = cluster.connect(2, "watcher");
     watcher.subscribe("wills/#").unwrap();
+
     let with_will = |id: &str| {
         let mut connect = user_connect(Version::V5, id);
         connect = connect.will(&format!("wills/{id}"), "gone", 0, false);
         cluster.connect_as(0, &connect)
     };
+
     with_will("polite").disconnect().unwrap();
     cluster.wait_online(&ALL, "polite", false, AT_ONCE);
     drop(with_will("torn"));
@@ -132,9 +137,11 @@ fn a_client_that_hangs_up_during_its_connect_does_not_stay_online(cluster: &Clus
         connection.send(&user_connect(Version::V5, &id).bytes()).unwrap();
         drop(connection);
     }
+
     for round in 0..50 {
         cluster.wait_online(&ALL, &format!("hasty-{round}"), false, SOON);
     }
+
     deadline::holds("nobody comes back", AT_ONCE, || {
         let answer = cluster.ask(0, "hasty-7")?;
         if answer.online { Err(format!("{answer:?}")) } else { Ok(()) }
@@ -148,6 +155,7 @@ fn clients_are_online_from_connack_to_disconnect() {
     a_will_is_published_once_when_the_connection_is_lost_and_not_after_a_clean_disconnect(&cluster);
     every_version_connects_over_tcp_and_websocket_and_is_online_on_every_node(&cluster);
     a_client_is_online_under_the_id_that_it_was_assigned(&cluster);
+
     what_is_no_connect_gets_no_connection(&cluster);
     a_client_that_hangs_up_during_its_connect_does_not_stay_online(&cluster);
     wrong_credentials_and_a_missing_permission_are_refused_with_the_code_of_the_version(&cluster);

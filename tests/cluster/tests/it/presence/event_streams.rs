@@ -85,12 +85,15 @@ impl Wanderer<'_> {
             if is_seen(&self.through) {
                 return;
             }
+
             let place = turn % self.nodes.len();
+
             // The query says where it all began; the header counts more.
             let Ok(mut stream) = Stream::open(self.nodes[place], "?from=AQ", Some(&self.last)) else {
                 deadline::pause();
                 continue;
             };
+
             self.streams += 1;
             let most = 5 + turn * 7 % 60;
             for _ in 0..most {
@@ -125,6 +128,7 @@ fn churn(nodes: &[SocketAddr], worker: usize, over: &AtomicBool, acknowledged: &
         if over.load(Ordering::SeqCst) {
             return;
         }
+
         // Clients are shared by two workers, so that there are takeovers.
         let id = format!("c-{}-{}", worker / 2, step * 7 % 11);
         match open.remove(&id) {
@@ -170,6 +174,7 @@ fn assert_whole(events: &[Event]) {
         if let Some(before) = last_place.insert(place.0, place) {
             assert!(before < place, "{place:?} after {before:?}");
         }
+
         let before = last_of.insert(event.client(), event);
         let epoch = event.number("epoch");
         match (event.kind.as_str(), before) {
@@ -195,9 +200,11 @@ fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partitio
     let listeners: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
     let places: Vec<usize> = (0..nodes.len()).collect();
     let began = beginning(nodes[0]);
+
     let over = AtomicBool::new(false);
     let acknowledged = AtomicU64::new(0);
     let wanted: Mutex<Option<BTreeMap<u64, u64>>> = Mutex::new(None);
+
     // Nobody waits for the reader any more.
     let left = AtomicBool::new(false);
     let is_seen = |through: &[u64]| {
@@ -206,6 +213,7 @@ fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partitio
         let reached = |(partition, index): (&u64, &u64)| through.get(place(partition)).is_some_and(|at| at >= index);
         left.load(Ordering::SeqCst) || wanted.as_ref().is_some_and(|wanted| wanted.iter().all(reached))
     };
+
     let wanderer = |last: &str| Wanderer {
         nodes: &nodes,
         last: last.to_owned(),
@@ -214,18 +222,21 @@ fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partitio
         streams: 0,
         served_by: BTreeSet::new(),
     };
+
     let answers = Mutex::new(Vec::new());
     let follower = thread::scope(|scope| {
         let _stops = StopsThreads::by(|| {
             over.store(true, Ordering::SeqCst);
             left.store(true, Ordering::SeqCst);
         });
+
         let mut follower = wanderer(&began);
         let is_seen = &is_seen;
         let following = scope.spawn(move || {
             follower.follow(is_seen);
             follower
         });
+
         let workers: Vec<_> = (0..4)
             .map(|worker| {
                 let listeners = &listeners;
@@ -234,26 +245,32 @@ fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partitio
                 scope.spawn(move || churn(listeners, worker, over, acknowledged))
             })
             .collect();
+
         for round in 0..2 {
             // It leads partitions, as every node does, and once it leads the cluster group as well.
             let victim = if round == 0 { cluster.leader() } else { (cluster.leader() + 1) % nodes.len() };
             let led = cluster.led_by(victim).unwrap();
             assert!(round > 0 || !led.is_empty(), "{led:?}");
+
             more_connects(&acknowledged, 60, SOON * 3);
+
             // Some that nobody takes over: the dead node's own.
             let lost: Vec<Connection> =
                 (0..3).map(|number| cluster.connect(victim, &format!("lost-{round}-{number}"))).collect();
             acknowledged.fetch_add(lost.len() as u64, Ordering::SeqCst);
             cluster.nodes[victim].kill();
             drop(lost);
+
             more_connects(&acknowledged, 40, SOON * 3);
             cluster.nodes[victim].start();
             cluster.wait_node_ready(victim);
         }
+
         over.store(true, Ordering::SeqCst);
         for worker in workers {
             worker.join().unwrap();
         }
+
         // The workers' connections are closed: in the end nobody is online, and that is known by each partition's log.
         let shared = (0..2).flat_map(|pair| (0..11).map(move |n| format!("c-{pair}-{n}")));
         let lost = (0..2).flat_map(|round| (0..3).map(move |n| format!("lost-{round}-{n}")));
@@ -261,6 +278,7 @@ fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partitio
         for id in &ids {
             cluster.wait_online(&places, id, false, cluster.offline_within() + SOON);
         }
+
         let stays = cluster.connect(0, "c-0-0");
         let ask = |id: &String| deadline::until("an answer", SOON, || cluster.ask(places.len() - 1, id));
         let asked: Vec<_> = ids.iter().map(|id| (id.clone(), ask(id))).collect();
@@ -269,19 +287,23 @@ fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partitio
             let index = indices.entry(u64::from(answer.partition)).or_insert(0);
             *index = answer.index.max(*index);
         }
+
         *wanted.lock().unwrap() = Some(indices);
         let waiting = Instant::now();
         while !following.is_finished() {
             assert!(waiting.elapsed() < CAUGHT_UP_WITHIN, "the reader does not catch up");
             deadline::pause();
         }
+
         *answers.lock().unwrap() = asked;
         drop(stays);
         following.join().unwrap()
     });
+
     assert_whole(&follower.events);
     assert!(follower.streams >= 10, "only {} streams", follower.streams);
     assert!(follower.served_by.len() >= 3, "only nodes {:?}", follower.served_by);
+
     let connects = follower.events.iter().filter(|event| event.kind == "client_connected").count() as u64;
     assert!(connects > acknowledged.load(Ordering::SeqCst), "{connects} connects, more were acknowledged");
     assert!(follower.events.iter().any(|event| event.data["reason"] == "node_lost"), "nobody died");
@@ -306,6 +328,7 @@ fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partitio
                 again.push((event.place(), event.kind));
             }
         }
+
         let mut first: Vec<_> = follower.events.iter().map(|event| (event.place(), event.kind.clone())).collect();
         first.sort();
         again.sort();
@@ -323,6 +346,7 @@ fn is_last(event: &Event, known: &BTreeMap<&str, Known>) -> bool {
 fn a_client_list_plus_events_from_an_earlier_cursor_gives_the_current_state() {
     let cluster = Cluster::beside_others();
     let http = cluster.nodes[1].addresses.http;
+
     let mqtt = cluster.nodes[0].addresses.mqtt;
     let over = AtomicBool::new(false);
     let acknowledged = AtomicU64::new(0);
@@ -335,25 +359,32 @@ fn a_client_list_plus_events_from_an_earlier_cursor_gives_the_current_state() {
                 scope.spawn(move || churn(&[mqtt], worker, over, acknowledged))
             })
             .collect();
+
         more_connects(&acknowledged, 30, SOON);
+
         // First the place, then the list, then what came since the place.
         let began = beginning(http);
         more_connects(&acknowledged, 10, SOON);
+
         let listed = looked_up(&cluster, 2, "/clients?prefix=c-&limit=1000");
         assert!(listed["cursor"].is_null());
+
         let mut known: BTreeMap<String, Known> = BTreeMap::new();
         for client in listed["clients"].as_array().unwrap() {
             let id = client["client_id"].as_str().unwrap().to_owned();
             let state = Known { epoch: client["epoch"].as_u64().unwrap(), online: client["online"].as_bool().unwrap() };
             known.insert(id, state);
         }
+
         over.store(true, Ordering::SeqCst);
         workers.into_iter().for_each(|worker| worker.join().unwrap());
+
         let stays = cluster.connect(1, "c-0-5");
         let ids: Vec<String> = (0..11).map(|n| format!("c-0-{n}")).collect();
         for id in ids.iter().filter(|id| *id != "c-0-5") {
             cluster.wait_online(&[0, 1, 2], id, false, SOON);
         }
+
         let asked: Vec<_> = ids.iter().map(|id| (id, cluster.ask(2, id).unwrap())).collect();
         let mut stream = Stream::open(http, &format!("?from={began}&prefix=c-"), None).unwrap();
         loop {
@@ -370,10 +401,12 @@ fn a_client_list_plus_events_from_an_earlier_cursor_gives_the_current_state() {
                 _ => known.entry(event.client().to_owned()).or_default().hear(&event),
             }
         }
+
         for (id, answer) in asked {
             let told = answer.epoch.map(|epoch| Known { epoch, online: answer.online });
             assert_eq!(known.get(id), told.as_ref(), "{id}");
         }
+
         drop(stays);
     });
 }
@@ -386,6 +419,7 @@ fn a_stream_reports_a_lost_quorum_and_closes() {
     let first = stream.next().unwrap();
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
+
     let next = |stream: &mut Stream, kind: &str| loop {
         let event = stream.next().unwrap_or_else(|| panic!("the stream ended before {kind}"));
         if event.kind == kind {
@@ -393,15 +427,19 @@ fn a_stream_reports_a_lost_quorum_and_closes() {
         }
     };
     assert!(!next(&mut stream, "stalled").data["partitions"].as_array().unwrap().is_empty());
+
     let end = next(&mut stream, "end");
     assert_eq!(end.data["reason"], "no_quorum");
     assert!(stream.next().is_none());
+
     let refused = Stream::open(cluster.nodes[0].addresses.http, "", first.id.as_deref()).err().unwrap();
     assert!(refused.contains("503"), "{refused}");
+
     cluster.start_all();
     let mut again = Stream::open(cluster.nodes[2].addresses.http, "", end.id.as_deref()).unwrap();
     let device = cluster.connect(1, "afterwards");
     assert_eq!(next(&mut again, "client_connected").client(), "afterwards");
+
     drop(device);
 }
 
@@ -412,6 +450,7 @@ fn streams_of_a_stopping_node_close_and_resume_on_another_node() {
     let mut stream = Stream::open(cluster.nodes[0].addresses.http, "", None).unwrap();
     stream.next().unwrap();
     cluster.nodes[0].terminate();
+
     let end = loop {
         let event = stream.next().expect("the stream broke off without a word");
         if event.kind == "end" {
@@ -420,6 +459,7 @@ fn streams_of_a_stopping_node_close_and_resume_on_another_node() {
     };
     assert_eq!(end.data["reason"], "shutting_down");
     assert!(cluster.nodes[0].ended(SOON * 3).success());
+
     let mut again = Stream::open(cluster.nodes[1].addresses.http, "", end.id.as_deref()).unwrap();
     let gone = loop {
         let event = again.next().unwrap();
@@ -428,6 +468,7 @@ fn streams_of_a_stopping_node_close_and_resume_on_another_node() {
         }
     };
     assert_eq!((gone.client(), gone.data["reason"].as_str()), ("device", Some("server_shutdown")));
+
     drop(device);
 }
 
@@ -444,9 +485,11 @@ impl Watching {
         for node in &cluster.nodes {
             command.args(["--url", &format!("http://{}", node.addresses.http)]);
         }
+
         let mut process = command.stdin(Stdio::null()).spawn().unwrap();
         let out = BufReader::new(process.stdout.take().unwrap());
         let (sender, lines) = mpsc::channel();
+
         // Ends with the process.
         thread::spawn(move || {
             for line in out.lines().map_while(Result::ok) {
@@ -455,6 +498,7 @@ impl Watching {
                 }
             }
         });
+
         Watching { _process: Process(process), lines }
     }
 
@@ -468,25 +512,31 @@ fn watch_prints_connects_and_disconnects_and_survives_a_node_crash() {
     let mut cluster = Cluster::beside_others();
     let watching = Watching::start(&cluster, &["--prefix", "dev", "--json"]);
     assert!(watching.next().contains("\"position\""));
+
     let next_client = || loop {
         let line: Value = serde_json::from_str(&watching.next()).unwrap();
         if line["event"].as_str().unwrap().starts_with("client_") {
             return (line["event"].as_str().unwrap().to_owned(), line["data"]["clientid"].as_str().unwrap().to_owned());
         }
     };
+
     let pair = |event: &str, client: &str| (event.to_owned(), client.to_owned());
     let other = cluster.connect(1, "other");
     let device = cluster.connect(2, "dev/1");
     assert_eq!(next_client(), pair("client_connected", "dev/1"));
+
     // It follows the first node given.
     let lost = cluster.connect(0, "dev/0");
     assert_eq!(next_client(), pair("client_connected", "dev/0"));
+
     cluster.nodes[0].kill();
     device.disconnect().unwrap();
     assert_eq!(next_client(), pair("client_disconnected", "dev/1"));
     assert_eq!(next_client(), pair("client_disconnected", "dev/0"));
+
     drop((lost, other));
     let plain = Watching::start(&cluster, &["--client", "dev/2"]);
+
     // Its first node is dead: it is at another one when it prints the first line.
     deadline::until("a line", SOON * 3, || {
         drop(cluster.connect(1, "dev/2"));

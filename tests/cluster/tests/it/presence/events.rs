@@ -76,12 +76,15 @@ pub(crate) fn events_until(
         let Some((topic, event)) = next_event(watcher, left) else {
             panic!("not enough within {within:?}: {} events, the last {:?}", events.len(), events.last());
         };
+
         let expected = format!("$events/{}", text(&event, "event").replace('.', "_"));
         assert_eq!(topic, expected);
+
         if !topic.starts_with("$events/alarm_") && text(&event, "clientid").starts_with(prefix) {
             events.push(event);
         }
     }
+
     events
 }
 
@@ -113,11 +116,14 @@ pub(crate) fn check_order(events: &[Value]) {
         if let Some(before) = last_place.insert(at.0, at) {
             assert!(before < at, "{event} comes after {before:?}");
         }
+
         let before = last.insert(text(event, "clientid"), event);
         let connects = text(event, "event") == "client.connected";
+
         // Who displaces it begins with the next event of the same log entry.
         let displaced = matches!(event["reason"].as_str(), Some("takeovered" | "discarded"));
         assert_eq!(event["online"].as_bool(), Some(connects || displaced), "{event}");
+
         match (before, connects) {
             (None, true) => {}
             (Some(before), true) => {
@@ -162,16 +168,20 @@ fn every_disconnect_is_published_once_with_its_reason_at_every_qos_on_every_node
     with_will.send(&[0xe0, 2, 4, 0]).unwrap();
     with_will.to_the_end(SOON).unwrap();
     drop(cluster.connect(2, "e-lost"));
+
     let silent = cluster.connect_as(0, &user_connect(Version::V311, "e-silent").keep_alive(1));
     let mut faulty = cluster.connect(1, "e-faulty");
     faulty.send(&user_connect(Version::V5, "e-faulty").bytes()).unwrap();
     faulty.to_the_end(SOON).unwrap();
+
     let mut taken = cluster.connect_as(2, &resumed("e-taken"));
     let newer = cluster.connect_as(0, &resumed("e-taken"));
     taken.to_the_end(SOON).unwrap();
+
     let mut discarded = cluster.connect(0, "e-discarded");
     let fresh = cluster.connect(1, "e-discarded");
     discarded.to_the_end(SOON).unwrap();
+
     let expected = [
         ("e-normal", "normal"),
         ("e-with-will", "normal"),
@@ -181,9 +191,11 @@ fn every_disconnect_is_published_once_with_its_reason_at_every_qos_on_every_node
         ("e-taken", "takeovered"),
         ("e-discarded", "discarded"),
     ];
+
     let all = |events: &[Value]| expected.iter().all(|(id, _)| ended(events, id) == 1) && beginnings(events) == 9;
     let told: Vec<Vec<Value>> = watchers.iter_mut().map(|watcher| events_until(watcher, "e-", SOON, all)).collect();
     drop(silent);
+
     for events in &told {
         check_order(events);
         for (id, reason) in expected {
@@ -192,15 +204,18 @@ fn every_disconnect_is_published_once_with_its_reason_at_every_qos_on_every_node
             assert_eq!(end["synthetic"], false, "{end}");
             assert_eq!(end["disconnected_at"], end["timestamp"], "{end}");
         }
+
         // Every node tells the same, to the byte, in each partition's order.
         let by_place = |events: &[Value]| events.iter().map(|e| (place(e), e.to_string())).collect::<BTreeMap<_, _>>();
         assert_eq!(by_place(events), by_place(&told[0]));
     }
+
     let taken: Vec<&Value> = told[1].iter().filter(|e| text(e, "clientid") == "e-taken").collect();
     let kinds: Vec<(&str, &str)> = taken.iter().map(|e| (text(e, "event"), text(e, "node"))).collect();
     let c = "client.connected";
     let d = "client.disconnected";
     assert_eq!(kinds, [(c, "n3"), (d, "n3"), (c, "n1")], "the old one ends before the new one begins");
+
     let answer = cluster.ask(1, "e-taken").unwrap();
     let last = taken[2];
     assert_eq!(answer.epoch, last["epoch"].as_u64());
@@ -241,16 +256,19 @@ fn surviving_nodes_publish_one_disconnect_per_client_of_a_killed_node() {
                 }
             });
         }
+
         let lost: Vec<Connection> = (0..LOST_CLIENTS).map(|n| cluster.connect(2, &format!("lost-{n}"))).collect();
         cluster.nodes[2].kill();
         drop(lost);
     });
+
     // They come back elsewhere, and are known to follow the connections lost.
     let back = cluster.connect(0, "lost-0");
     for watcher in &mut watchers {
         let events = events_until(watcher, "lost-0", SOON, |events| !events.is_empty());
         assert!(events[0]["prev_epoch"].is_u64(), "{}", events[0]);
     }
+
     drop(back);
 }
 
@@ -261,14 +279,17 @@ fn reading_takes_a_policy_and_nobody_publishes_there(cluster: &Cluster) {
         let refused = client.subscribe_at(filter, 1).unwrap_err();
         assert!(refused.contains(", 135]"), "{filter}: {refused}");
     }
+
     client.subscribe_at("#", 1).unwrap();
     let mut watcher = watcher(cluster, 1, "watcher", "$events/client_connected", 1);
     for topic in ["$events/client_connected", "$events/mine", "$SYS/mine"] {
         assert_eq!(client.publish_acknowledged(topic, b"{}", false), Ok(0x87), "{topic}");
     }
+
     let mut other = cluster.connect(2, "other");
     let events = events_until(&mut watcher, "o", SOON, |events| !events.is_empty());
     assert_eq!(text(&events[0], "clientid"), "other");
+
     // What the plain subscriber gets comes in order: no event came before the message.
     assert_eq!(other.publish_acknowledged("a", b"last", false), Ok(0));
     assert_hears(&mut client, "a", b"last", SOON);
@@ -291,6 +312,7 @@ fn subscriptions_are_told_in_order_on_every_node(cluster: &Cluster) {
         client.subscribe_at(&filter, 1).unwrap();
         unsubscribe(&mut client, &filter);
     }
+
     for watcher in &mut watchers {
         let events = events_until(watcher, "subscriber", SOON, |events| events.len() == 101);
         let changes = events.iter().filter(|e| text(e, "event").starts_with("session."));
@@ -300,6 +322,7 @@ fn subscriptions_are_told_in_order_on_every_node(cluster: &Cluster) {
             ["session.subscribed", "session.unsubscribed"].map(|event| format!("{event} {filter}"))
         });
         assert!(told.iter().eq(&expected.collect::<Vec<_>>()), "{told:?}");
+
         let first = events.iter().find(|e| text(e, "event") == "session.subscribed").unwrap();
         assert_eq!((text(first, "node"), text(first, "peerhost"), number(first, "qos")), ("n2", "127.0.0.1", 1));
         assert_eq!(first["epoch"].as_u64(), cluster.ask(0, "subscriber").unwrap().epoch);

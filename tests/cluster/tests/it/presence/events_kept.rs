@@ -36,12 +36,14 @@ fn wills_and_events_from_a_killed_node_reach_offline_subscribers_once() {
         events.subscribe_at("$events/+", 1).unwrap();
         drop(events);
     }
+
     let ids: Vec<_> = (0..CLIENTS).map(|n| format!("lost-{n:02}")).collect();
     let mut witness = subscribed(&cluster, 0, &user_connect(Version::V5, "witness"), "state/#", 1);
     let lost: Vec<_> = ids.iter().map(|id| cluster.connect_as(2, &with_will(id))).collect();
     cluster.nodes[2].kill();
     drop(lost);
     ids.iter().for_each(|_| assert_eq!(next_text(&mut witness, WITHIN), "offline"));
+
     // What they do next shows that no double waited before it.
     let mut back: Vec<_> = ids.iter().map(|id| cluster.connect(0, id)).collect();
     for (id, client) in ids.iter().zip(&mut back) {
@@ -68,19 +70,24 @@ fn wills_and_events_from_a_killed_node_reach_offline_subscribers_once() {
 #[test]
 fn a_will_comes_once_and_before_the_messages_of_the_next_connection() {
     const ROUNDS: usize = 12;
+
     let cluster = Cluster::beside_others();
     let subscriber = persistent(Version::V5, "subscriber");
     subscribed(&cluster, 0, &subscriber, "state/#", 1).disconnect().unwrap();
+
     for round in 0..ROUNDS {
         let id = format!("car-{round}");
         let mut first = Some(cluster.connect_as(round % 3, &with_will(&id)));
+
         // Every other one is taken over instead.
         if round % 2 == 0 {
             drop(first.take());
             cluster.wait_online(&[1], &id, false, WITHIN);
         }
+
         cluster.connect(1, &id).publish_acknowledged(&format!("state/{id}"), b"online", false).unwrap();
     }
+
     let mut subscriber = resume(&cluster, 2, &subscriber);
     let got: Vec<_> = (0..2 * ROUNDS).map(|_| next_text(&mut subscriber, WITHIN)).collect();
     assert_eq!(got, ["offline", "online"].repeat(ROUNDS));

@@ -20,6 +20,7 @@ fn a_shared_group_receives_each_event_once_with_one_member_per_client() {
         .into_iter()
         .map(|(place, id)| watcher(&cluster, place, id, group, 1))
         .collect();
+
     let mut plain = watcher(&cluster, 2, "plain", "$events/#", 1);
     let over = AtomicBool::new(false);
     let told: Vec<Vec<Value>> = std::thread::scope(|scope| {
@@ -27,6 +28,7 @@ fn a_shared_group_receives_each_event_once_with_one_member_per_client() {
         let _stops = StopsThreads::by(|| over.store(true, Ordering::SeqCst));
         let read = |one| scope.spawn(move || events_until_over(one, "shared-", over));
         let readers: Vec<_> = members.iter_mut().chain([&mut plain]).map(read).collect();
+
         for round in 0..ROUNDS {
             for client in 0..CLIENTS {
                 let connect = user_connect(Version::V5, &format!("shared-{client}"));
@@ -36,15 +38,19 @@ fn a_shared_group_receives_each_event_once_with_one_member_per_client() {
                 }
             }
         }
+
         over.store(true, Ordering::SeqCst);
         readers.into_iter().map(|reader| reader.join().unwrap()).collect()
     });
+
     let (plain, members) = told.split_last().unwrap();
     check_order(plain);
+
     let mut seen = BTreeSet::new();
     let mut member_of: BTreeMap<&str, usize> = BTreeMap::new();
     for (number, events) in members.iter().enumerate() {
         assert!(!events.is_empty(), "member {number} got nothing");
+
         check_order(events);
         for event in events {
             assert!(seen.insert(place(event)), "told twice: {event}");
@@ -52,6 +58,7 @@ fn a_shared_group_receives_each_event_once_with_one_member_per_client() {
             assert_eq!(member, number, "of one client by two members: {event}");
         }
     }
+
     assert_eq!(seen, plain.iter().map(place).collect::<BTreeSet<_>>());
     assert_eq!(member_of.len(), CLIENTS);
 }

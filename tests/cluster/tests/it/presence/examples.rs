@@ -45,9 +45,11 @@ impl Reader {
         command
             .args(nodes.iter().map(|node| format!("http://{node}")))
             .env("ACCOUNT", format!("{}:{}", OPERATOR.0, OPERATOR.1));
+
         let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(process.stderr.take().unwrap()).lines();
         let (sender, changes) = channel();
+
         // Ends with the process.
         thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
         Reader { process: Process(process), changes, so_far: Vec::new(), signal }
@@ -84,6 +86,7 @@ fn listed(cluster: &Cluster, node: usize) -> BTreeMap<String, (u64, bool)> {
             let state = (client["epoch"].as_u64().unwrap(), client["online"].as_bool().unwrap());
             clients.insert(client["client_id"].as_str().unwrap().to_owned(), state);
         }
+
         match page["cursor"].as_str() {
             Some(next) => cursor = format!("&cursor={next}"),
             None => return clients,
@@ -101,20 +104,24 @@ fn runnable(folder: &Path) -> Vec<(Command, Signal, &'static str, Prints)> {
         let prints: Prints = |_, epoch, online| json!([epoch, if online { "connected" } else { "disconnected" }]);
         examples.push((python(), Signal::INT, "ID connected", prints));
     }
+
     if tools::available("the example in shell", BASH_NEED, has_bash_and_more()) {
         let prints: Prints = |_, epoch, online| json!({ "epoch": epoch, "online": online });
         examples.push((bash(), Signal::TERM, "\"ID\" true", prints));
     }
+
     if tools::available("the example in Go", "the Go toolchain", tools::program("go")) {
         let file = example("presence.go");
         let program = folder.join("presence");
         let file = file.to_str().unwrap();
         tools::run("go", &["vet", file]).unwrap();
         assert_eq!(String::from_utf8(tools::run("gofmt", &["-l", file]).unwrap().stdout).unwrap(), "");
+
         tools::run("go", &["build", "-o", program.to_str().unwrap(), file]).unwrap();
         let prints: Prints = |id, epoch, online| json!({ "client_id": id, "epoch": epoch, "online": online });
         examples.push((Command::new(program), Signal::INT, "ID true", prints));
     }
+
     examples
 }
 
@@ -123,6 +130,7 @@ fn runnable(folder: &Path) -> Vec<(Command, Signal, &'static str, Prints)> {
 fn the_examples_follow_presence_through_kills_and_end_with_the_state_of_the_cluster() {
     let text = std::fs::read_to_string(example("presence.py")).unwrap();
     assert!(text.lines().filter(|line| !line.is_empty()).count() <= PYTHON_LINES_MAX);
+
     let folder = tempfile::tempdir().unwrap();
     let examples = runnable(folder.path());
     let options = Options::beside_others();
@@ -130,6 +138,7 @@ fn the_examples_follow_presence_through_kills_and_end_with_the_state_of_the_clus
     let mut cluster = Cluster::start(options);
     let http: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.http).collect();
     let mqtt: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
+
     // Some were there before, and they have to know of them.
     let quoted = "was \"here\" before/é";
     let before: Vec<_> = (0..3).map(|node| cluster.connect(node, &format!("{quoted} {node}"))).collect();
@@ -137,6 +146,7 @@ fn the_examples_follow_presence_through_kills_and_end_with_the_state_of_the_clus
         .into_iter()
         .map(|(command, signal, comes, prints)| (Reader::start(command, signal, &http), comes, prints))
         .collect();
+
     let progress = Progress::default();
     thread::scope(|scope| {
         let _stops = StopsThreads::by(|| progress.over.store(true, SeqCst));
@@ -146,6 +156,7 @@ fn the_examples_follow_presence_through_kills_and_end_with_the_state_of_the_clus
             let progress = &progress;
             scope.spawn(move || load::reconnect(mqtt, (first, step), CLIENTS, progress));
         }
+
         for round in 0..3 {
             more_connects(&progress.connects, SHARE, GOES_ON_WITHIN);
             // Whoever follows one node after the other meets the death of each.
@@ -156,7 +167,9 @@ fn the_examples_follow_presence_through_kills_and_end_with_the_state_of_the_clus
             cluster.wait_node_ready(victim);
         }
     });
+
     wait_until_all_are_gone(&cluster, 1, CLIENTS);
+
     // Each partition's events come in their order: behind these there is nothing more to come.
     let marks = one_for_each_partition(&cluster, 1, CLIENTS, partitions);
     let stay: Vec<_> = marks.iter().map(|mark| cluster.connect(1, &client_id(*mark))).collect();
@@ -164,12 +177,15 @@ fn the_examples_follow_presence_through_kills_and_end_with_the_state_of_the_clus
         for mark in &marks {
             reader.until_it_says(&comes.replace("ID", &client_id(*mark)), GOES_ON_WITHIN);
         }
+
         let listed = listed(&cluster, 2);
         assert!(listed.len() >= before.len() + marks.len() + 50, "only {} clients came", listed.len());
+
         let expected: BTreeMap<String, Value> =
             listed.iter().map(|(id, (epoch, online))| (id.clone(), prints(id, *epoch, *online))).collect();
         assert_eq!(reader.state(), expected);
     }
+
     drop((before, stay));
 }
 
@@ -201,16 +217,19 @@ fn forgetful_server(script: Vec<(&'static str, &'static str, String)>) -> (Socke
             let (mut stream, _) = listener.accept().unwrap();
             let asked = head_of(&mut stream);
             assert!(asked.starts_with(&format!("GET {path} HTTP/1.1\r\n")), "{path}: {asked}");
+
             let headers = asked.lines().filter_map(|line| line.split_once(": "));
             let id =
                 headers.filter(|(name, _)| name.eq_ignore_ascii_case("last-event-id")).map(|(_, id)| id.trim()).next();
             if path.starts_with("/presence") {
                 assert_eq!(id.unwrap_or_default(), last, "{asked}");
             }
+
             // A reader that has heard enough may be gone.
             drop(stream.write_all(answer.as_bytes()));
         }
     });
+
     (address, serving)
 }
 
@@ -222,6 +241,7 @@ fn head_of(stream: &mut TcpStream) -> String {
         assert_eq!(stream.read(&mut byte).unwrap(), 1, "the request broke off");
         head.push(byte[0]);
     }
+
     String::from_utf8(head).unwrap()
 }
 
@@ -230,11 +250,13 @@ fn begins_anew(command: Command, signal: Signal, online: &str) -> BTreeMap<Strin
     let ok = "HTTP/1.1 200 OK\r\nConnection: close\r\n";
     let stream = |events: &str| format!("{ok}Content-Type: text/event-stream\r\n\r\n{events}");
     let list = |clients: &str, cursor: &str| format!("{ok}\r\n{{\"clients\":[{clients}],\"cursor\":{cursor}}}");
+
     let client = |id: &str, epoch: u64, on: bool| format!(r#"{{"client_id":"{id}","epoch":{epoch},"online":{on}}}"#);
     let event = |id: &str, kind: &str, client: &str, epoch: u64| {
         format!("id: {id}\nevent: client_{kind}\ndata: {{\"clientid\":\"{client}\",\"epoch\":{epoch}}}\n\n")
     };
     let position = |id: &str| format!("retry: 1000\nid: {id}\nevent: position\ndata: {{\"through\":[1]}}\n\n");
+
     let gap = "id: \nevent: gap\ndata: {\"code\":\"position_gone\"}\n\n";
     let half = "id: P9\nevent: client_connected\ndata: {\"clientid\":\"half\",\"epoch\":99}\n";
     let gone = "HTTP/1.1 410 Gone\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}".to_owned();
@@ -255,6 +277,7 @@ fn begins_anew(command: Command, signal: Signal, online: &str) -> BTreeMap<Strin
         ("/clients?limit=1000", "", list(&[client("a", 1, false), client("b", 2, true)].join(","), "null")),
         ("/presence/events", "P7", stream(&(position("P7") + &event("P8", "connected", "last", 9)))),
     ];
+
     let (server, serving) = forgetful_server(script);
     let mut reader = Reader::start(command, signal, &[server]);
     reader.until_it_says(&online.replace("ID", "last"), SOON);
@@ -277,6 +300,7 @@ fn the_shell_example_resynchronizes_when_its_cursor_expires() {
     if !tools::available("the example in shell", BASH_NEED, has_bash_and_more()) {
         return;
     }
+
     let state = begins_anew(bash(), Signal::TERM, "\"ID\" true");
     let expected = json!({
         "a": {"epoch": 1, "online": false}, "b": {"epoch": 2, "online": true}, "last": {"epoch": 9, "online": true},

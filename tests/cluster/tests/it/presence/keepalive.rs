@@ -18,13 +18,16 @@ fn a_silent_client_is_offline_by_one_and_a_half_times_its_keep_alive(cluster: &C
     for (number, version) in [Version::V31, Version::V311, Version::V5].into_iter().enumerate() {
         let connect = user_connect(version, &format!("silent-{number}")).keep_alive(2);
         silent.push((version, connect.client_id(), Instant::now(), cluster.connect_as(number, &connect)));
+
         let connect = user_connect(version, &format!("silent-ws-{number}")).keep_alive(2);
         let began = Instant::now();
         let mut connection = Connection::open_websocket(cluster.nodes[number].addresses.ws, version).unwrap();
         connection.introduce(&connect).unwrap();
         silent.push((version, connect.client_id(), began, connection));
     }
+
     let bound = Duration::from_secs(3);
+
     // Not too early: a client may be late by half its keep-alive.
     for (_, id, began, _) in &silent {
         for place in ALL {
@@ -36,12 +39,14 @@ fn a_silent_client_is_offline_by_one_and_a_half_times_its_keep_alive(cluster: &C
             );
         }
     }
+
     for (version, id, _, connection) in &mut silent {
         for packet in connection.to_the_end(SOON).unwrap() {
             assert_eq!((*version, packet.kind(), packet.body.first()), (Version::V5, kind::DISCONNECT, Some(&0x8d)));
         }
         cluster.wait_online(&ALL, id, false, SOON);
     }
+
     // From the log entry that made it online to the one that made it offline, by the cluster's own clock.
     let ends = events_until(&mut watcher, "silent-", SOON, |ends| ends.len() == silent.len());
     for end in &ends {
@@ -55,6 +60,7 @@ fn a_silent_client_is_offline_by_one_and_a_half_times_its_keep_alive(cluster: &C
 /// silent for too long proves nothing, and comes again.
 fn stays(cluster: &Cluster, place: usize, id: &str, say: fn(&mut Connection) -> Result<(), String>) {
     const KEEP_ALIVE_S: u16 = 1;
+
     let silent_at_most = Duration::from_millis(u64::from(KEEP_ALIVE_S) * 1_500);
     deadline::until(&format!("{id} keeps its word"), SOON * 2, || {
         let mut last = Instant::now();
@@ -69,6 +75,7 @@ fn stays(cluster: &Cluster, place: usize, id: &str, say: fn(&mut Connection) -> 
                 format!("it was silent for {:?} itself", before.elapsed())
             })
         };
+
         let began = Instant::now();
         while began.elapsed() < silent_at_most * 3 {
             is_heard()?;
@@ -77,9 +84,11 @@ fn stays(cluster: &Cluster, place: usize, id: &str, say: fn(&mut Connection) -> 
                 deadline::pause();
             }
         }
+
         let answer = cluster.ask(1, id)?;
         is_heard()?;
         assert!(answer.online, "{id} is there: {answer:?}");
+
         Ok(())
     });
 }
@@ -87,6 +96,7 @@ fn stays(cluster: &Cluster, place: usize, id: &str, say: fn(&mut Connection) -> 
 fn a_client_that_pings_or_publishes_stays_and_keep_alive_0_never_ends(cluster: &Cluster) {
     let mut without = cluster.connect_as(2, &user_connect(Version::V311, "without").keep_alive(0));
     let epoch = cluster.answer(1, "without").epoch;
+
     thread::scope(|scope| {
         scope.spawn(|| stays(cluster, 0, "pinging", Connection::ping));
         scope.spawn(|| {
@@ -94,6 +104,7 @@ fn a_client_that_pings_or_publishes_stays_and_keep_alive_0_never_ends(cluster: &
         });
     });
     without.ping().unwrap();
+
     let answer = cluster.answer(1, "without");
     assert_eq!((answer.online, answer.epoch), (true, epoch));
 }

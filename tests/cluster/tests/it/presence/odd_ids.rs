@@ -31,12 +31,14 @@ fn any_client_id_round_trips_through_the_path(cluster: &Cluster) {
         "ключ",
         "~!@$^*()_-=[]{}|:'<>,",
     ];
+
     let _open: Vec<_> = odd.iter().map(|id| cluster.connect_as(0, &user_connect(Version::V5, id))).collect();
     for place in ALL {
         for id in odd {
             let answer = cluster.ask(place, id).unwrap();
             assert!(answer.online, "{id:?} at node {place}: {answer:?}");
         }
+
         // Close relatives that nobody holds.
         for id in ["ab", "100", "100%25", "a%252Fb", "a%20b", "%F0%9F%98%80", "b", "A/b"] {
             assert!(!cluster.ask(place, id).unwrap().online, "{id:?} at node {place}");

@@ -30,14 +30,18 @@ fn connect_timestamps_match_the_wall_clock_even_after_full_restarts() {
             let is_right = (before - OFF_MS_MAX..=after + OFF_MS_MAX).contains(&since);
             assert!(is_right, "round {round}: {since} is told of a connect between {before} and {after}");
         }
+
         device.disconnect().unwrap();
         cluster.wait_online(&[0, 1, 2], &id, false, cluster.offline_within());
+
         let ended = since(&cluster, 0, &id);
         let (first, told) = before_stops.get_or_insert_with(|| (id.clone(), ended)).clone();
         assert_eq!(since(&cluster, 1, &first), told, "what is past stays where it was");
+
         for node in &mut cluster.nodes {
             node.kill();
         }
+
         cluster.start_all();
     }
 }

@@ -8,9 +8,11 @@ use rollcall_test_cluster::http::{basic, status_target};
 fn the_answer_is_exactly_these_bytes_with_these_headers_on_every_node_by_both_methods(cluster: &Cluster) {
     let gone = cluster.connect(0, "VIN0000002");
     gone.disconnect().unwrap();
+
     let _online = cluster.connect(1, "VIN0000001");
     let authorization = basic(USER.0, USER.1);
     assert_eq!(authorization, "Basic dXNlcjA6c2VjcmV0MA==", "the line of the documentation");
+
     for place in ALL {
         for method in ["GET", "POST"] {
             let ask = |id: &str| {
@@ -50,6 +52,7 @@ fn no_or_wrong_credentials_get_401_with_the_challenge(cluster: &Cluster) {
         Some("Basic !!!".to_owned()),
         Some("Bearer dXNlcjA6c2VjcmV0MA==".to_owned()),
     ];
+
     for place in ALL {
         for authorization in &wrong {
             let headers: Vec<(&str, &str)> =
@@ -60,6 +63,7 @@ fn no_or_wrong_credentials_get_401_with_the_challenge(cluster: &Cluster) {
             assert_eq!(response.header("content-type"), Some("application/problem+json"));
         }
     }
+
     // The same user again: a wrong password must not have spoilt the right one.
     assert_eq!(cluster.status(0, "VIN0000001").unwrap().status, 200);
 }
@@ -82,6 +86,7 @@ fn health_and_readiness_are_told_on_the_admin_listener(cluster: &Cluster) {
             let response = rollcall_test_cluster::http::request(admin, "GET", path, &[]).unwrap();
             assert_eq!(response.status, 200, "{path}: {response:?}");
         }
+
         let connections = rollcall_test_cluster::metrics::samples(admin, "rollcall_connections").unwrap();
         assert_eq!(connections.len(), 1, "{connections:?}");
     }

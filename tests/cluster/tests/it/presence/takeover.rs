@@ -18,11 +18,13 @@ fn a_newer_connection_displaces_the_older_one_on_the_same_and_on_another_node(cl
             let mut new = cluster.connect_as(new_place, &connect);
             assert_closed(&mut old, TAKEN_OVER, SOON);
             cluster.assert_online(&ALL, "contested", true);
+
             new.ping().unwrap();
             assert_eq!(
                 cluster.ask(old_place, "contested").unwrap().node.as_deref(),
                 Some(cluster.nodes[new_place].name.as_str())
             );
+
             new.disconnect().unwrap();
         }
     }
@@ -40,10 +42,12 @@ fn two_hundred_takeovers_across_nodes_leave_one_owner_after_each(cluster: &Clust
         assert!(answer.online, "round {round}: {answer:?}");
         assert_eq!(answer.node.as_deref(), Some(cluster.nodes[place].name.as_str()), "round {round}");
         assert!(answer.epoch.unwrap() > epoch, "round {round}: {answer:?} after epoch {epoch}");
+
         epoch = answer.epoch.unwrap();
         let mut older = std::mem::replace(&mut held, newer);
         assert_closed(&mut older, TAKEN_OVER, SOON);
     }
+
     held.ping().unwrap();
     cluster.assert_online(&ALL, "wanderer", true);
 }
@@ -60,8 +64,10 @@ fn of_many_connections_at_once_exactly_one_stays_and_it_is_the_owner_on_record(c
                     scope.spawn(move || (number % 3, Connection::connect(to, &connect).ok().map(|(c, _)| c)))
                 })
                 .collect();
+
             threads.into_iter().map(|thread| thread.join().unwrap()).collect()
         });
+
         let alive: Vec<usize> = deadline::until(&format!("one of {id} stays"), SOON, || {
             let alive: Vec<usize> = connections
                 .iter_mut()
@@ -69,8 +75,10 @@ fn of_many_connections_at_once_exactly_one_stays_and_it_is_the_owner_on_record(c
                     connection.as_mut().is_some_and(|c| c.ping().is_ok()).then_some(*place)
                 })
                 .collect();
+
             if alive.len() == 1 { Ok(alive) } else { Err(format!("alive at {alive:?}")) }
         });
+
         let answer = cluster.ask((alive[0] + 1) % 3, &id).unwrap();
         assert!(answer.online);
         assert_eq!(answer.node.as_deref(), Some(cluster.nodes[alive[0]].name.as_str()));
@@ -94,9 +102,11 @@ fn the_late_end_of_an_old_connection_does_not_end_the_new_one(cluster: &Cluster)
 #[test]
 fn after_a_takeover_the_old_will_precedes_the_messages_of_the_new_connection() {
     const DEVICES: usize = 200;
+
     let cluster = Cluster::beside_others();
     let mut watcher = cluster.connect(2, "state-watcher");
     watcher.subscribe_at("state/+", 1).unwrap();
+
     let connect = |device: usize| {
         user_connect(Version::V5, &format!("state-{device}")).will(&format!("state/{device}"), "offline", 0, true)
     };
@@ -106,6 +116,7 @@ fn after_a_takeover_the_old_will_precedes_the_messages_of_the_new_connection() {
         assert_eq!(first.publish_acknowledged(&format!("state/{device}"), b"online", true), Ok(0));
         held.push(first);
     }
+
     // All come again at once, elsewhere, and say so without waiting for CONNACK.
     for device in 0..DEVICES {
         let mut again = Connection::open(cluster.nodes[(device + 1) % 3].addresses.mqtt, Version::V5).unwrap();
@@ -113,17 +124,22 @@ fn after_a_takeover_the_old_will_precedes_the_messages_of_the_new_connection() {
         again.begin_publish(&format!("state/{device}"), b"online", true).unwrap();
         held.push(again);
     }
+
     let mut last = BTreeMap::new();
     let told = |from: &mut Connection, last: &mut BTreeMap<String, Vec<u8>>, within| match from.next(within) {
         Arrival::Packet(packet) => last.extend(packet.publish(Version::V5)),
         other => panic!("{other:?} after {last:?}"),
     };
+
     // Each device says twice that it is there, and its will comes once in between.
     (0..3 * DEVICES).for_each(|_| told(&mut watcher, &mut last, SOON));
+
     let online: BTreeMap<_, _> = (0..DEVICES).map(|device| (format!("state/{device}"), b"online".to_vec())).collect();
     assert_eq!(last, online, "the last word that a subscriber hears");
+
     let mut later = cluster.connect(0, "state-later");
     later.subscribe_at("state/+", 1).unwrap();
+
     let mut retained = BTreeMap::new();
     (0..DEVICES).for_each(|_| told(&mut later, &mut retained, SOON));
     assert_eq!(retained, online, "what is retained");

@@ -26,6 +26,7 @@ pub(super) fn permitted_subscriptions_exist_on_every_node_before_connack(cluster
         {"filter": "users/${username}/#", "qos": 0},
     ]);
     subscribe_automatically(cluster, "car", &listed);
+
     let mut publisher = Client::clean(cluster, 1, "fleet-manager");
     for connect in [
         user_connect(Version::V311, "car-1"),
@@ -38,13 +39,17 @@ pub(super) fn permitted_subscriptions_exist_on_every_node_before_connack(cluster
         publisher.publish(reading(&own, 1, 0));
         publisher.publish(reading(&format!("users/{}/news", USER.0), 2, 0));
         car.assert_receives(&[1, 2]);
+
         let mut listed = subscriptions(cluster, 2, &car.id);
         assert!(listed.remove(FORBIDDEN).unwrap()["suspended"].is_string());
+
         let filters: Vec<_> = listed.into_keys().collect();
         assert_eq!(filters, [own, format!("users/{}/#", USER.0)]);
     }
+
     let _unmatched = Client::clean(cluster, 0, "van-1");
     assert!(subscriptions(cluster, 0, "van-1").is_empty());
+
     deadline::until("another node applies the rule", WITHIN, || {
         let car = Client::clean(cluster, 2, "car-5");
         let count = subscriptions(cluster, 2, "car-5").len();
@@ -58,6 +63,7 @@ pub(super) fn retained_messages_that_pass_the_condition_follow_connack(cluster: 
     publisher.publish(reading("weather/cold", 1, 10).retained());
     publisher.publish(reading("weather/hot", 2, 40).retained());
     subscribe_automatically(cluster, "display", &json!([{"filter": "weather/+", "qos": 1, "where": HOT}]));
+
     for connect in [user_connect(Version::V311, "display-1"), persistent(Version::V5, "display-2")] {
         let messages = Client::connect(cluster, 0, &connect).take(1);
         assert_eq!(messages.iter().map(|one| (number_of(one), one.retain)).collect::<Vec<_>>(), [(2, true)]);
@@ -68,13 +74,16 @@ pub(super) fn a_denied_subscription_starts_with_its_retained_message_once_it_is_
     subscribe_automatically(cluster, "late", &json!([{"filter": "slip/+", "qos": 1}]));
     put_rule(cluster, "policies/slip", &json!({"effect": "deny", "actions": ["sub"], "resources": ["slip/#"]}));
     put_rule(cluster, "policies/slip/place", &json!({"place": 0}));
+
     let mut publisher = Client::clean(cluster, 0, "slip-writer");
     publisher.publish(reading("slip/config", 1, 0).retained());
+
     let mut devices = [user_connect(Version::V311, "late-1"), persistent(Version::V5, "late-2")]
         .map(|connect| Client::connect(cluster, 0, &connect));
     publisher.publish(reading("slip/denied", 2, 0));
     devices.iter_mut().for_each(|device| device.assert_receives(&[]));
     assert!(api(cluster, 0, "DELETE", "policies/slip", &Value::Null).status < 300);
+
     for device in &mut devices {
         assert_eq!(Vec::from_iter(device.take(1).iter().map(number_of)), [1]);
     }

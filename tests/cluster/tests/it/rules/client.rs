@@ -74,8 +74,10 @@ impl Client {
         let version = self.connection.version();
         let id = self.next_packet_id();
         self.connection.send(&subscribe_with(version, id, &list, &[(filter, qos)])).unwrap();
+
         let suback = self.next_reply();
         assert_eq!(suback.kind(), kind::SUBACK, "{}: {suback:?}", self.id);
+
         let reason = properties::string(properties::of(&suback), REASON).unwrap_or_default();
         (*suback.body.last().unwrap(), reason.to_owned())
     }
@@ -122,10 +124,12 @@ impl Client {
         self.await_messages(count);
         let sentinel = format!("{SENTINELS}{}", self.id);
         assert_eq!(self.try_subscribe(&sentinel, 1, &[]).0, 1, "{}", self.id);
+
         self.publish(Publish::new(&sentinel, "").at(1, 1));
         while self.received.iter().all(|message| message.topic != sentinel.as_bytes()) {
             assert_eq!(self.read(), None, "{}", self.id);
         }
+
         self.received.drain(..).filter(|message| message.topic != sentinel.as_bytes()).collect()
     }
 

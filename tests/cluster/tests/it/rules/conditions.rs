@@ -27,17 +27,21 @@ fn the_reference_examples_select_their_messages(cluster: &Cluster) {
         // Only the first `$where` counts.
         (&["qos = 1", "qos = 2"], &[1, 3]),
     ];
+
     let mut pairs = Vec::new();
     for (index, (conditions, expected)) in examples.into_iter().enumerate() {
         pairs.push((Client::pair(cluster, &format!("example-{index}"), "sensor/#", conditions), expected));
     }
+
     let mut remote = Client::clean(cluster, 0, "sensor-a");
     let mut local = Client::clean(cluster, 2, "sensor-b");
     remote.publish(reading("sensor/a/temp", 1, 35).with(&user("region", "north")));
+
     let regions = [user("region", "north"), user("region", "south")].concat();
     local.publish(reading("sensor/b/temp", 2, 20).at(2, 1).with(&regions));
     local.publish(Publish::new("sensor/b/humidity", r#"{"number":3}"#).at(1, 1).with(&user("level", "10")));
     remote.publish(reading("sensor/a/humidity", 4, 30).at(2, 1));
+
     for (pair, expected) in pairs {
         for mut subscriber in pair {
             subscriber.assert_receives(expected);
@@ -49,12 +53,14 @@ fn an_invalid_condition_is_rejected_with_its_position_and_the_listed_one_remains
     let [mut connected, offline] = Client::pair(cluster, "listed", "listed", &[HOT]);
     let (code, reason) = connected.try_subscribe("listed", 1, &["qos == 1"]);
     assert!(code == IMPLEMENTATION_SPECIFIC_ERROR && reason.contains("position 5"), "{code:#x} {reason}");
+
     offline.disconnect();
     for id in ["listed-clean", "listed-persistent"] {
         for invalid in ["qos == 1", "1=1 \0"] {
             let subscription = json!({"filter": "listed", "qos": 1, "where": invalid});
             assert_error(&add_subscription(cluster, 0, id, &subscription), 422, "position 5");
         }
+
         for place in ALL {
             assert_eq!(subscriptions(cluster, place, id)["listed"]["where"], HOT, "{id}");
         }
@@ -67,6 +73,7 @@ fn a_condition_applies_to_retained_messages(cluster: &Cluster) {
         let temp = if number % 3 == 1 { 40 } else { 10 };
         publisher.publish(reading(&format!("state/{number}"), number, temp).retained());
     }
+
     for mut subscriber in Client::pair(cluster, "retained", "state/#", &[HOT]) {
         subscriber.assert_receives(&[1, 4]);
     }
@@ -76,12 +83,14 @@ fn a_condition_reads_the_payload_and_the_client_id_of_a_will(cluster: &Cluster) 
     let condition = ["clientid = 'fragile' AND payload.temp > 30"];
     let plain = Client::pair(cluster, "wills", "wills", &condition);
     let member = Client::persistent(cluster, 1, "wills-member").subscribed("$share/g/wills", 1, &condition);
+
     // The wills of one client id arrive in order, so the unwanted one would come first.
     for (number, temp) in [(1, 10), (2, 40)] {
         let connect = user_connect(Version::V5, "fragile").will("wills", &payload(number, temp), 1, false);
         drop(Client::connect(cluster, 0, &connect));
         cluster.wait_online(&[0], "fragile", false, WITHIN);
     }
+
     for mut subscriber in plain.into_iter().chain([member]) {
         subscriber.assert_receives(&[2]);
     }
@@ -94,9 +103,11 @@ fn a_condition_selects_client_events(cluster: &Cluster) {
         persistent(Version::V5, "events-persistent").account(Some(OPERATOR.0), Some(OPERATOR.1)),
     ];
     let watchers = watchers.map(|connect| Client::connect(cluster, 2, &connect).subscribed("$events/#", 1, &condition));
+
     for id in ["ignored", "watched"] {
         Client::clean(cluster, 0, id).subscribed("unused", 0, &[]).disconnect();
     }
+
     for mut watcher in watchers {
         let parse = |message: &Publish| serde_json::from_slice::<Value>(&message.payload).unwrap();
         let events: Vec<_> = watcher.take(1).iter().map(parse).collect();
@@ -110,12 +121,15 @@ fn members_share_messages_only_if_their_conditions_are_equal(cluster: &Cluster) 
     let mut hot = Client::pair(cluster, "hot", filter, &[HOT]);
     let mut cold = Client::clean(cluster, 0, "cold").subscribed(filter, 1, &["payload.temp <= 30"]);
     let mut all = Client::persistent(cluster, 1, "all").subscribed(filter, 1, &[]);
+
     let mut publisher = Client::clean(cluster, 0, "dispatcher");
     for (number, temp) in [(1, 40), (2, 10), (3, 40), (4, 40), (5, 10), (6, 40)] {
         publisher.publish(reading("jobs", number, temp));
     }
+
     cold.assert_receives(&[2, 5]);
     all.assert_receives(&[1, 2, 3, 4, 5, 6]);
+
     let mut shared: Vec<_> = hot.iter_mut().flat_map(|member| member.take(0)).map(|one| number_of(&one)).collect();
     shared.sort_unstable();
     assert_eq!(shared, [1, 3, 4, 6]);
@@ -124,13 +138,17 @@ fn members_share_messages_only_if_their_conditions_are_equal(cluster: &Cluster) 
 fn a_new_member_first_changes_a_shared_condition_without_loss(cluster: &Cluster) {
     let filter = "$share/change/orders";
     Client::persistent(cluster, 1, "old-member").subscribed(filter, 1, &[HOT]).disconnect();
+
     let mut publisher = Client::clean(cluster, 0, "orderer");
     publisher.publish(reading("orders", 1, 35));
+
     let mut new = Client::persistent(cluster, 2, "new-member").subscribed(filter, 1, &["payload.temp > 20"]);
     publisher.publish(reading("orders", 2, 35));
     publisher.publish(reading("orders", 3, 25));
+
     let mut old = Client::persistent(cluster, 1, "old-member");
     old.assert_receives(&[1, 2]);
+
     publisher.publish(reading("orders", 4, 35));
     old.disconnect();
     Client::clean(cluster, 1, "old-member").disconnect();
@@ -159,6 +177,7 @@ fn binary_huge_and_deeply_nested_payloads_are_acknowledged_and_do_not_pass(clust
     ] {
         publisher.publish(Publish::new("payloads", bytes).at(1, 1));
     }
+
     publisher.publish(reading("payloads", 1, 40));
     for mut subscriber in subscribers {
         subscriber.assert_receives(&[1]);
@@ -169,6 +188,7 @@ fn a_persistent_condition_survives_a_kill_and_unwanted_messages_never_enter_the_
     let _connected = Client::persistent(cluster, 0, "survivor").subscribed("boiler", 2, &[HOT]);
     cluster.nodes[0].kill();
     cluster.wait_online(&[1, 2], "survivor", false, WITHIN);
+
     let mut publishers =
         [Client::clean(cluster, 1, "boiler-clean"), Client::persistent(cluster, 2, "boiler-persistent")];
     let mut wanted = 0;
@@ -181,6 +201,7 @@ fn a_persistent_condition_survives_a_kill_and_unwanted_messages_never_enter_the_
             publisher.publish(reading("boiler", wanted, 40).at(qos, 1));
         }
     }
+
     // A QoS 2 message from a persistent publisher may reach the inbox after its acknowledgement.
     deadline::until("the queue holds exactly the wanted messages", WITHIN, || {
         let session = json_of(&api(cluster, 1, "GET", "sessions/survivor", &Value::Null));
@@ -204,6 +225,7 @@ fn subscribers_receive_only_the_messages_that_pass_their_conditions() {
     a_condition_applies_to_retained_messages(&cluster);
     a_condition_reads_the_payload_and_the_client_id_of_a_will(&cluster);
     a_condition_selects_client_events(&cluster);
+
     members_share_messages_only_if_their_conditions_are_equal(&cluster);
     a_new_member_first_changes_a_shared_condition_without_loss(&cluster);
     the_property_name_ignores_letter_case_and_spaces(&cluster);

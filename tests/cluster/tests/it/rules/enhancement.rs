@@ -36,10 +36,13 @@ fn assert_enhanced(message: &Publish) -> String {
     let expiry = properties::number(list, MESSAGE_EXPIRY);
     assert!(expiry.is_some_and(|seconds| (240..=360).contains(&seconds)), "{publisher}: {expiry:?}");
     assert_eq!(properties::string(list, RESPONSE_TOPIC), Some(format!("replies/devices/{publisher}").as_str()));
+
     let trace_id = properties::string(list, CORRELATION_DATA).unwrap_or_default();
     assert!(trace_id.len() == 32 && trace_id.bytes().all(|byte| byte.is_ascii_hexdigit()), "{publisher}: {trace_id}");
+
     let own = (publisher == "mqtt-5").then_some(("own", "first"));
     assert_eq!(properties::user_pairs(list), own.into_iter().chain([("trace-id", trace_id)]).collect::<Vec<_>>());
+
     trace_id.to_owned()
 }
 
@@ -99,6 +102,7 @@ pub(super) fn the_lowest_priority_number_wins_and_user_properties_accumulate(clu
         });
         put_rule(cluster, &format!("enhancement-rules/{name}"), &rule);
     }
+
     let mut client = Client::clean(cluster, 0, "ranked").subscribed("ranked/#", 1, &[]);
     let mut assert_applied = |topic: &str, rules: &[&str]| {
         client.publish(reading(topic, 0, 0));
@@ -108,6 +112,7 @@ pub(super) fn the_lowest_priority_number_wins_and_user_properties_accumulate(clu
     };
     assert_applied("ranked", &["c-high", "b-middle", "a-low"]);
     assert_applied("ranked/unmatched", &[]);
+
     let deleted = api(cluster, 0, "DELETE", "enhancement-rules/c-high", &Value::Null);
     assert!((200..300).contains(&deleted.status), "{}", deleted.text());
     assert_applied("ranked", &["b-middle", "a-low"]);

@@ -22,6 +22,7 @@ fn searching(index: usize) -> String {
 fn assert_delays_no_other_client(cluster: &Cluster, topic: &str, work: impl FnOnce() + Send) {
     let topic = format!("bystanders/{topic}");
     let mut subscriber = Client::clean(cluster, 2, "bystander").subscribed(&topic, 1, &[]);
+
     // Enough connections to share a thread with the publisher of the large message.
     let mut publishers: Vec<_> = (0..8).map(|index| Client::clean(cluster, 0, &format!("bystander-{index}"))).collect();
     let began = Instant::now();
@@ -37,6 +38,7 @@ fn assert_delays_no_other_client(cluster: &Cluster, topic: &str, work: impl FnOn
             }
         }
     });
+
     let longest = waits.into_iter().max().unwrap();
     assert!(longest < began.elapsed() / 3, "{topic}: waited {longest:?} of {:?}", began.elapsed());
 }
@@ -47,12 +49,15 @@ fn a_waiting_message_goes_to_the_subscriptions_of_its_arrival(cluster: &Cluster)
     let _searchers: Vec<_> = (0..CONDITIONS).map(search).collect();
     let mut upgraded = Client::persistent(cluster, 0, "upgraded").subscribed("changes", 0, &["payload.number = 1"]);
     let mut plain = Client::clean(cluster, 0, "unconditional").subscribed("changes", 1, &[]);
+
     let mut publisher = Client::clean(cluster, 1, "changer");
     let began = Instant::now();
     publisher.publish(large("changes", 1).at(1, 1));
     plain.assert_receives(&[1]);
+
     let without_condition = began.elapsed();
     assert_eq!(upgraded.try_subscribe("changes", 1, &[]).0, 1);
+
     let mut late = Client::clean(cluster, 0, "late").subscribed("changes", 1, &[]);
     upgraded.assert_receives(&[1]);
     late.assert_receives(&[]);
@@ -68,6 +73,7 @@ fn expensive_conditions_delay_only_their_publisher_and_keep_its_order() {
             Client::clean(&cluster, place, &format!("{topic}-{index}")).subscribed(filter, 1, &[&searching(index)])
         };
         let _searchers: Vec<_> = (0..CONDITIONS).map(search).collect();
+
         let mut receiver = Client::clean(&cluster, place, "receiver").subscribed(filter, 1, &["payload.number <> 2"]);
         let connect = user_connect(Version::V5, "talker").will(topic, &payload(5, 0), 1, false);
         let mut publisher = Client::connect(&cluster, 0, &connect);

@@ -67,6 +67,7 @@ pub(crate) fn assert_error(response: &Response, status: u16, text: &str) {
 fn rules_enhance_messages_and_subscribe_clients() {
     let cluster = Cluster::beside_others();
     assert_logged(&cluster, "the cluster uses the newest stored format");
+
     enhancement::the_reference_example_enhances_every_kind_of_publish_once(&cluster);
     enhancement::the_lowest_priority_number_wins_and_user_properties_accumulate(&cluster);
     auto_subscription::permitted_subscriptions_exist_on_every_node_before_connack(&cluster);

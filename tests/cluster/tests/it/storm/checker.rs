@@ -47,10 +47,12 @@ impl Known {
         if !wins || (told.change == Change::Disconnected && Some(told.epoch) == self.epoch && !self.online) {
             return Heard::Old;
         }
+
         let in_turn = match told.change {
             Change::Connected => told.prev_epoch == self.epoch && !self.online,
             Change::Disconnected => Some(told.epoch) == self.epoch && self.online,
         };
+
         *self = Known { epoch: Some(told.epoch), online: told.change == Change::Connected };
         if in_turn { Heard::InTurn } else { Heard::AfterGap }
     }
@@ -67,6 +69,7 @@ pub(super) fn whole(stream: &[Told]) -> Vec<String> {
         {
             wrong.push(format!("the stream tells {told:?} behind {before:?}"));
         }
+
         let known = known.entry(told.client).or_default();
         let before = *known;
         match known.hear(told) {
@@ -75,6 +78,7 @@ pub(super) fn whole(stream: &[Told]) -> Vec<String> {
             Heard::Old => wrong.push(format!("the stream tells {told:?} again or late: it knew {before:?}")),
         }
     }
+
     wrong
 }
 
@@ -94,6 +98,7 @@ pub(super) fn unbroken(life: &[Told], knows_all: bool) -> Vec<String> {
             Heard::Old => wrong.push(format!("a subscriber was told {told:?} again or late: it knew {before:?}")),
         }
     }
+
     wrong
 }
 
@@ -105,6 +110,7 @@ pub(super) fn complete(life: &[Told], stream: &[Told], knows_all: bool) -> Vec<S
         let begin = begins.entry(told.place.partition).or_insert(told.place);
         *begin = told.place.min(*begin);
     }
+
     let got: BTreeMap<Place, &Told> = life.iter().map(|told| (told.place, told)).collect();
     let mut wrong = Vec::new();
     let mut expected = 0;
@@ -112,6 +118,7 @@ pub(super) fn complete(life: &[Told], stream: &[Told], knows_all: bool) -> Vec<S
         if !knows_all && begins.get(&told.place.partition).is_none_or(|begin| told.place < *begin) {
             continue;
         }
+
         expected += 1;
         match got.get(&told.place) {
             Some(same) if **same == *told => {}
@@ -119,9 +126,11 @@ pub(super) fn complete(life: &[Told], stream: &[Told], knows_all: bool) -> Vec<S
             None => wrong.push(format!("a subscriber that stayed never heard {told:?}")),
         }
     }
+
     if wrong.is_empty() && got.len() != expected {
         wrong.push(format!("a subscriber heard of {} events, the stream has {expected} of them", got.len()));
     }
+
     wrong
 }
 
@@ -135,6 +144,7 @@ pub(super) fn gaps_are_noticed(lives: &[Vec<Told>], stream: &[Told]) -> Result<u
     for told in stream {
         of_client.entry(told.client).or_default().push(told.place);
     }
+
     let mut known: BTreeMap<u32, (Known, Option<Place>)> = BTreeMap::new();
     let mut wrong = Vec::new();
     let mut gaps = 0;
@@ -144,10 +154,12 @@ pub(super) fn gaps_are_noticed(lives: &[Vec<Told>], stream: &[Told]) -> Result<u
         if heard == Heard::Old {
             continue;
         }
+
         let missed = of_client.get(&told.client).map_or(0, |places| {
             let behind = last.map_or(0, |last| places.partition_point(|place| *place <= last));
             places.partition_point(|place| *place < told.place).saturating_sub(behind)
         });
+
         *last = Some(told.place);
         match (heard, missed) {
             (Heard::AfterGap, 1..) => gaps += 1,
@@ -156,6 +168,7 @@ pub(super) fn gaps_are_noticed(lives: &[Vec<Told>], stream: &[Told]) -> Result<u
             (_, 0) => {}
         }
     }
+
     if wrong.is_empty() { Ok(gaps) } else { Err(wrong) }
 }
 
@@ -176,8 +189,10 @@ pub(super) fn missing_runs(lives: &[Vec<Told>], stream: &[Told]) -> Vec<(Place, 
             _ if is_missing => runs.push((place, place, 1)),
             _ => {}
         }
+
         goes_on = is_missing;
     }
+
     runs
 }
 
@@ -197,6 +212,7 @@ pub(super) fn agree(stream: &[Told], answers: &[Answered]) -> Result<usize, Vec<
     for told in stream {
         of_client.entry(told.client).or_default().push(told);
     }
+
     let mut wrong = Vec::new();
     for answer in answers {
         let events = of_client.get(&answer.client).map_or(&[][..], Vec::as_slice);
@@ -204,13 +220,16 @@ pub(super) fn agree(stream: &[Told], answers: &[Answered]) -> Result<usize, Vec<
             wrong.push(format!("{answer:?} is of another partition than {other:?}"));
             continue;
         }
+
         let mut known = Known::default();
         for told in events.iter().take_while(|told| told.place.index <= answer.index) {
             known.hear(told);
         }
+
         if known != (Known { epoch: answer.epoch, online: answer.online }) {
             wrong.push(format!("{answer:?}, but a reader of the stream up to there knows {known:?}"));
         }
     }
+
     if wrong.is_empty() { Ok(answers.len()) } else { Err(wrong) }
 }

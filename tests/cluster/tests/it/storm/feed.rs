@@ -42,9 +42,11 @@ pub(super) fn now(nodes: &[SocketAddr], from: usize) -> Result<Position, String>
             },
             Err(refused) => refused,
         };
+
         if began.elapsed() > BEGINS_WITHIN {
             return Err(refused);
         }
+
         turn += 1;
         deadline::pause();
     }
@@ -79,6 +81,7 @@ impl<'a> FeedReader<'a> {
             if is_over(self) {
                 return Ok(());
             }
+
             let query = format!("?prefix={PREFIX}");
             let mut stream = match EventStream::open(self.nodes[turn % self.nodes.len()], &query, Some(&self.token)) {
                 Ok(stream) => stream,
@@ -88,6 +91,7 @@ impl<'a> FeedReader<'a> {
                     continue;
                 }
             };
+
             self.streams += 1;
             let mut left = self.drops_after.map(|most| 1 + turn * 7 % most);
             while left != Some(0) {
@@ -112,14 +116,17 @@ impl<'a> FeedReader<'a> {
                     }
                     _ => return Err(format!("{event:?}")),
                 }
+
                 if let Some(id) = event.id {
                     self.token = id;
                 }
+
                 if is_over(self) {
                     return Ok(());
                 }
             }
         }
+
         Ok(())
     }
 

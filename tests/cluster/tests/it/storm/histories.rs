@@ -37,10 +37,12 @@ fn without(place: usize) -> Vec<Told> {
 fn a_complete_stream_passes_and_a_missing_event_is_a_gap() {
     assert_eq!(whole(&good()), Vec::<String>::new());
     assert_eq!(unbroken(&good(), true), Vec::<String>::new());
+
     for place in [0, 1, 3, 4, 5] {
         assert!(whole(&without(place)).iter().any(|wrong| wrong.contains("gap")), "without {place}");
         assert!(!unbroken(&without(place), true).is_empty(), "without {place}");
     }
+
     // A whole connection is missing: only its successor's prev_epoch tells.
     let mut events = good();
     events.drain(3..5);
@@ -55,12 +57,14 @@ fn duplicate_and_reordered_events_are_rejected() {
         assert!(!whole(&events).is_empty(), "{place} twice");
         assert!(!unbroken(&events, false).is_empty(), "{place} twice");
     }
+
     for (first, second) in [(0, 1), (1, 3), (3, 4), (4, 5), (5, 6)] {
         let mut events = good();
         events.swap(first, second);
         assert!(!whole(&events).is_empty(), "{second} before {first}");
         assert!(!unbroken(&events, true).is_empty(), "{second} before {first}");
     }
+
     // Different clients of one partition: the stream has the order of the log, a subscription need not.
     let mut events = good();
     events.swap(1, 2);
@@ -73,15 +77,19 @@ fn a_late_subscriber_may_miss_only_earlier_events() {
     assert_eq!(unbroken(&good()[4..], false), Vec::<String>::new());
     assert_eq!(complete(&good()[4..], &good(), false), Vec::<String>::new());
     assert!(!complete(&good()[4..], &good(), true).is_empty(), "it was there from the beginning");
+
     let mut holed = good()[1..].to_vec();
+
     // All that it ever had to hear of client 2.
     holed.remove(1);
     assert_eq!(unbroken(&holed, false), Vec::<String>::new());
     assert!(complete(&holed, &good(), false).iter().any(|wrong| wrong.contains("never heard")));
     assert!(complete(&good()[..6], &good(), false).iter().any(|wrong| wrong.contains("never heard")), "the end");
+
     let mut invented = good();
     invented.push(off(2, 2, 11));
     assert!(!complete(&invented, &good(), false).is_empty(), "the stream has no such event");
+
     let mut other = good();
     other[0].epoch = 2;
     assert!(!complete(&other, &good(), false).is_empty(), "another event in the same place");
@@ -91,18 +99,22 @@ fn a_late_subscriber_may_miss_only_earlier_events() {
 fn gaps_between_connections_are_counted_and_undetectable_ones_are_rejected() {
     assert_eq!(gaps_are_noticed(&[good()], &good()), Ok(0));
     assert_eq!(gaps_are_noticed(&[good()[..4].to_vec(), good()[4..].to_vec()], &good()), Ok(0));
+
     // An end was missed, a beginning, a whole connection, everything so far.
     for (left, right) in [(0..1, 2..7), (0..3, 4..7), (0..2, 5..7), (0..0, 1..7)] {
         let name = (left.clone(), right.clone());
         let lives = [good()[left].to_vec(), good()[right].to_vec()];
         assert!(gaps_are_noticed(&lives, &good()).is_ok_and(|gaps| gaps > 0), "{name:?}");
     }
+
     // Told again after a reconnect: old, and no gap.
     assert_eq!(gaps_are_noticed(&[good()[..5].to_vec(), good()[3..].to_vec()], &good()), Ok(0));
+
     // A server that names the wrong connection as the one before: the reader cannot notice what it missed.
     let mut lying = good();
     lying[5].prev_epoch = Some(1);
     assert!(gaps_are_noticed(&[lying[..2].to_vec(), lying[5..].to_vec()], &good()).is_err());
+
     // Or notices what it did not miss.
     lying[3].prev_epoch = Some(2);
     assert!(gaps_are_noticed(&[lying], &good()).is_err());
@@ -132,6 +144,7 @@ fn a_query_result_must_match_the_event_stream_at_its_index() {
         answer(3, 50, false, None),
     ];
     assert_eq!(agree(&good(), &right), Ok(right.len()));
+
     let wrong = [
         answer(1, 2, true, Some(1)),
         answer(1, 3, false, None),
@@ -141,6 +154,7 @@ fn a_query_result_must_match_the_event_stream_at_its_index() {
         answer(3, 50, false, Some(9)),
         Answered { partition: PARTITION + 1, ..answer(1, 3, true, Some(1)) },
     ];
+
     for answer in wrong {
         assert!(agree(&good(), &[answer]).is_err(), "{answer:?}");
     }

@@ -50,12 +50,14 @@ pub(crate) fn reconnect(nodes: &[SocketAddr], (first, step): (u32, u32), clients
             if progress.over.load(SeqCst) {
                 return;
             }
+
             match (connection.take(), dice.below(4)) {
                 (Some(open), 0) => drop(open.disconnect()),
                 (Some(open), 1) => drop(open),
                 (displaced, _) => {
                     let to = nodes[dice.below(nodes.len())];
                     let connect = user_connect(Version::V5, &client_id(*client));
+
                     // A node that is dead, or has no quorum, refuses; the client's turn comes again.
                     if let Ok((open, _)) = Connection::connect(to, &connect) {
                         progress.connects.fetch_add(1, SeqCst);

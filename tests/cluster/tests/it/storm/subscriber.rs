@@ -73,11 +73,13 @@ pub(super) fn subscribe(place: &Place<'_>) -> Result<Subscribed, String> {
     let id = format!("listener-{}", place.node);
     let mut connect = user_connect(Version::V5, &id).keep_alive(0).password(OPERATOR.1);
     connect.username = Some(OPERATOR.0.into());
+
     let (mut connection, _) = Connection::connect(place.mqtt, &connect).map_err(|refused| format!("{refused:?}"))?;
     let mut heard = Vec::new();
     for packet in connection.subscribe_at(FILTER, 1)? {
         heard.extend(told(&packet)?);
     }
+
     Ok(Subscribed { connection, heard })
 }
 
@@ -113,15 +115,19 @@ pub(super) fn listen<'scope, 'env>(
                 // It is dead, or not ready yet.
                 Err(_) => deadline::pause(),
             }
+
             continue;
         };
+
         let (life, stayed) = hear(open, finish)?;
         record.lives.push(life);
         record.stayed = stayed;
     }
+
     for fill in fills {
         record.fills.push(fill.join().map_err(|_| "reading over HTTP panicked")??);
     }
+
     Ok(record)
 }
 
@@ -143,6 +149,7 @@ fn hear(subscribed: Subscribed, finish: &OnceLock<Finish>) -> Result<(Vec<Told>,
             Arrival::Closed(_) => return Ok((life, false)),
             Arrival::Silence => {}
         }
+
         let Some(finish) = finish.get() else { continue };
         if (marks.are_all_in(&life, finish) && last.elapsed() > SILENCE) || Instant::now() > finish.until {
             return Ok((life, true));

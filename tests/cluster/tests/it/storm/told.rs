@@ -49,19 +49,23 @@ impl Told {
         let text = |field: &str| value[field].as_str().ok_or_else(|| wrong(&format!("no {field}")));
         let number = |field: &str| value[field].as_u64().ok_or_else(|| wrong(&format!("no {field}")));
         let flag = |field: &str| value[field].as_bool().ok_or_else(|| wrong(&format!("no {field}")));
+
         let Some(client) = text("clientid")?.strip_prefix(PREFIX).and_then(|number| number.parse().ok()) else {
             return Ok(None);
         };
+
         let change = match text("event")? {
             "client.connected" => Change::Connected,
             "client.disconnected" => Change::Disconnected,
             _ => return Err(wrong("another event")),
         };
+
         let prev_epoch = match value.get("prev_epoch") {
             Some(Value::Null) => None,
             Some(prev) => Some(prev.as_u64().ok_or_else(|| wrong("an odd prev_epoch"))?),
             None => return Err(wrong("no prev_epoch")),
         };
+
         let small = |field: &str| u32::try_from(number(field)?).map_err(|_| wrong(&format!("an odd {field}")));
         let place = Place { partition: small("partition")?, index: number("index")?, ordinal: small("ordinal")? };
         let synthetic = flag("synthetic")?;
@@ -76,9 +80,11 @@ fn an_event_is_parsed_with_all_checked_fields_and_rejected_if_incomplete() {
     let place = Place { partition: 2, index: 70, ordinal: 3 };
     let told = Told { client: 7, change: Change::Disconnected, epoch: 9, prev_epoch: Some(4), place, synthetic: true };
     assert_eq!(Told::read(whole.as_bytes()), Ok(Some(told)));
+
     let first = whole.replace("\"prev_epoch\":4", "\"prev_epoch\":null");
     assert_eq!(Told::read(first.as_bytes()), Ok(Some(Told { prev_epoch: None, ..told })));
     assert_eq!(Told::read(whole.replace("storm-7", "watcher").as_bytes()), Ok(None));
+
     for field in ["event", "epoch", "prev_epoch", "partition", "index", "ordinal", "synthetic"] {
         let without = whole.replace(&format!("\"{field}\""), "\"other\"");
         assert!(Told::read(without.as_bytes()).is_err(), "{without}");

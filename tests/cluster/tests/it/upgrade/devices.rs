@@ -23,6 +23,7 @@ pub(super) fn run(load: &Load<'_>, home: usize) {
         is_subscribed: false,
         connection: None,
     };
+
     let mut devices: Vec<Device> = (0..DEVICES).map(device).collect();
     let backend_id = format!("backend-{home}");
     let mut round = 0;
@@ -34,6 +35,7 @@ pub(super) fn run(load: &Load<'_>, home: usize) {
             if device.connection.is_none() || (round + index).is_multiple_of(MESSAGES_PER_CONNECTION) {
                 device.connect(load);
             }
+
             attempt("a message for a device is acknowledged", || {
                 if acknowledged(&mut backend, &format!("devices/{}/cmd", device.id), &round.to_string(), 1) {
                     return Ok(());
@@ -41,11 +43,14 @@ pub(super) fn run(load: &Load<'_>, home: usize) {
                 backend = load.anywhere(home + 1, &backend_id);
                 Err(format!("no PUBACK for {}", device.id))
             });
+
             device.receive(load, round);
             deadline::pause();
         }
+
         round += 1;
     }
+
     println!("{DEVICES} devices of n{}: {round} acknowledged messages each, none lost", home + 1);
 }
 
@@ -70,8 +75,10 @@ impl Device {
             } else {
                 connection.subscribe_at(&format!("devices/{}/#", self.id), 1)?;
             }
+
             Ok(connection)
         }));
+
         self.is_subscribed = true;
     }
 

@@ -89,6 +89,7 @@ impl<'scope> Running<'_, 'scope> {
         self.publishers.drain(..).for_each(|client| client.join().unwrap());
         load.all_published.store(true, SeqCst);
         self.others.drain(..).for_each(|client| client.join().unwrap());
+
         let [once, twice] = [0, 1].map(|level| load.acknowledged[level].load(SeqCst));
         format!(
             "{} right answers, {} refused; {once} messages at QoS 1 and {twice} at QoS 2 acknowledged, none lost; \
@@ -148,6 +149,7 @@ impl<'a> Load<'a> {
         } else {
             self.refusals.fetch_add(1, SeqCst);
         }
+
         answer
     }
 
@@ -168,6 +170,7 @@ impl<'a> Load<'a> {
             if let Some(connection) = self.held(connection, &client) {
                 drop(connection.disconnect());
             }
+
             let left = Instant::now();
             attempt("the nodes that answer, at least one, say that a client has left", || {
                 let answers: Vec<Answer> =
@@ -176,8 +179,10 @@ impl<'a> Load<'a> {
                     assert!(left.elapsed() < self.offline_within, "{client} has left: {answers:?}");
                     return Err(format!("{answers:?}"));
                 }
+
                 if answers.is_empty() { Err("nobody answers".to_owned()) } else { Ok(()) }
             });
+
             round += 1;
         }
     }
@@ -192,8 +197,10 @@ impl<'a> Load<'a> {
                     assert!(connection.ping().is_err(), "n{} says {answer:?} of {client}, who is there", place + 1);
                 }
             }
+
             connection.ping().ok()?;
         }
+
         Some(connection)
     }
 
@@ -212,6 +219,7 @@ impl<'a> Load<'a> {
                 self.acknowledged[level].store(number + 1, SeqCst);
                 deadline::pause();
             }
+
             place += 1;
         }
     }
@@ -224,6 +232,7 @@ impl<'a> Load<'a> {
     fn listen(&self, home: usize) {
         let connect = Connect { clean: false, ..user_connect(Version::V311, &format!("listener-{home}")) };
         let mut place = home;
+
         // By level: no number above this may come next. None: there is no session yet.
         let mut due: Option<[u64; 2]> = None;
         loop {
@@ -234,10 +243,12 @@ impl<'a> Load<'a> {
                     Connection::connect(to, &connect).map_err(|refused| format!("{refused:?}"))?;
                 Ok((connection, connack.session_present))
             });
+
             if !present {
                 self.sessions_lost.fetch_add(u64::from(due.is_some()), SeqCst);
                 due = None;
             }
+
             // Also where the SUBACK before did not arrive.
             if due.is_none() {
                 if connection.subscribe_at("upgrade/live/+", 2).is_err() {
@@ -246,6 +257,7 @@ impl<'a> Load<'a> {
                 // What is acknowledged next may have been on its way.
                 due = Some([0, 1].map(|level| self.acknowledged[level].load(SeqCst) + 1));
             }
+
             let due = due.as_mut().expect("a session that nobody subscribed");
             if self.hear(&mut connection, due, home) {
                 return;
@@ -268,6 +280,7 @@ impl<'a> Load<'a> {
                         assert!(number <= most, "listener {home} lost {most} to {number} of {}", message.topic);
                         due[level] = most.max(number + 1);
                     }
+
                     if connection.answer(&packet).is_err() {
                         return false;
                     }
@@ -295,6 +308,7 @@ pub(super) fn acknowledged(connection: &mut Connection, topic: &str, payload: &s
     if connection.send_publish(topic, payload.as_bytes(), qos, 1).is_err() {
         return false;
     }
+
     let mut taken = false;
     loop {
         let Arrival::Packet(packet) = connection.next(ACKNOWLEDGED_WITHIN) else { return taken };
@@ -302,10 +316,12 @@ pub(super) fn acknowledged(connection: &mut Connection, topic: &str, payload: &s
         if code >= 0x80 {
             return false;
         }
+
         taken = true;
         if packet.kind() != kind::PUBREC {
             return true;
         }
+
         if connection.answer(&packet).is_err() {
             return taken;
         }

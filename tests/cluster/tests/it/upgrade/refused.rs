@@ -70,5 +70,6 @@ fn files_under(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
             files.insert(path, bytes);
         }
     }
+
     files
 }

@@ -87,12 +87,14 @@ fn names_the_method(answer: &Packet) -> Outcome {
 fn answer(world: &World, client: &mut Client, password: &str) -> Outcome {
     let challenge = client.expect(kind::AUTH)?;
     names_the_method(&challenge)?;
+
     let data = values(properties::of(&challenge), DATA).first().and_then(|data| data.get(2..)).unwrap_or_default();
     let last = scram::last(USER.0, password, &String::from_utf8_lossy(data));
     match (challenge.body.first(), last) {
         (Some(&CONTINUE), Some(last)) => client.send(&auth(world, CONTINUE, scram::METHOD, &last)),
         _ => return Err(format!("no challenge: {challenge:?}")),
     }
+
     Ok(())
 }
 

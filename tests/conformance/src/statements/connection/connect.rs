@@ -203,10 +203,13 @@ fn password_alone(world: &World) -> Outcome {
 pub(in crate::statements) fn keep_alive(world: &World) -> Outcome {
     let mut connect = world.connect("A");
     connect.keep_alive_s = 1;
+
     let mut client = world.open()?;
     client.introduce(&connect)?;
+
     let began = Instant::now();
     client.is_closed()?;
+
     let took = began.elapsed().as_millis();
     if took < 1_000 { Err(format!("sent away after {took} ms of a keep-alive of 1 s")) } else { Ok(()) }
 }
@@ -215,10 +218,12 @@ fn id_missing(world: &World) -> Outcome {
     let mut connect = world.connect("A");
     connect.username = None;
     connect.password = None;
+
     let mut bytes = connect.bytes();
     let without = bytes.len() - connect.id.len() - 2;
     bytes.truncate(without);
     bytes[1] = u8::try_from(without - 2).map_err(|error| error.to_string())?;
+
     let mut client = world.open()?;
     client.send(&bytes);
     client.is_refused()
@@ -233,6 +238,7 @@ fn usual_ids(world: &World) -> Outcome {
     {
         world.open()?.introduce(&connect)?;
     }
+
     Ok(())
 }
 
@@ -258,12 +264,15 @@ fn assigned_id(world: &World) -> Outcome {
 fn empty_id_not_clean(world: &World) -> Outcome {
     let mut connect = user_connect(world.version, "");
     connect.clean = false;
+
     let mut client = world.open()?;
     client.send(&connect.bytes());
+
     let connack = client.expect(kind::CONNACK)?;
     if connack.body != [0, 2] {
         return Err(format!("wanted a refusal with 2, got {connack:?}"));
     }
+
     client.is_closed()
 }
 
@@ -290,12 +299,14 @@ fn takeover(world: &World) -> Outcome {
     let mut older = world.client_a()?;
     let mut newer = world.open_b()?;
     newer.introduce(&world.connect("A"))?;
+
     if world.version == Version::V5 {
         let goodbye = older.expect(kind::DISCONNECT)?;
         if goodbye.body.first() != Some(&0x8E) {
             return Err(format!("wanted DISCONNECT 0x8E, got {goodbye:?}"));
         }
     }
+
     older.is_closed()?;
     newer.is_alive()
 }
@@ -341,6 +352,7 @@ pub(in crate::statements) fn refused(world: &World) -> Outcome {
     let (username, password) = rollcall_test_cluster::config::FORBIDDEN_USER;
     connect.username = Some(username.into());
     connect.password = Some(password.into());
+
     let mut client = world.open()?;
     client.send(&connect.bytes());
     match client.receive()? {
@@ -355,12 +367,15 @@ pub(in crate::statements) fn refused(world: &World) -> Outcome {
 
 fn unknown_method(world: &World) -> Outcome {
     let mut client = world.open()?;
+
     // Authentication Method.
     let properties = [&[0x15][..], &text(b"a method of nobody")].concat();
     client.send(&Connect { properties, ..world.connect("A") }.bytes());
+
     let connack = client.expect(kind::CONNACK)?;
     if connack.body.get(1) != Some(&0x8c) {
         return Err(format!("wanted 0x8C, got {connack:?}"));
     }
+
     client.is_closed()
 }

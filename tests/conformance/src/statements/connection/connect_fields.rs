@@ -69,6 +69,7 @@ fn new_session(world: &World) -> Outcome {
     if connack.body.first() != Some(&0) {
         return Err(format!("a session of nobody: {connack:?}"));
     }
+
     client.subscribe(&world.name("t"), 0)?;
     client.publish(&Publish::new(&world.name("t"), "x"));
     client.message_of("x").map(drop)
@@ -112,11 +113,13 @@ fn in_order(world: &World) -> Outcome {
 fn id_rejected(world: &World) -> Outcome {
     let mut client = world.open()?;
     client.send(&world.connect(&"x".repeat(ID_TOO_LONG)).bytes());
+
     let connack = client.expect(kind::CONNACK)?;
     let wanted = if world.version == Version::V5 { 0x85 } else { 0x02 };
     if connack.body.get(1) != Some(&wanted) {
         return Err(format!("wanted {wanted:#04x}, got {connack:?}"));
     }
+
     client.is_closed()
 }
 
@@ -132,6 +135,7 @@ fn every_qos(world: &World) -> Outcome {
     if let Some(most) = number(properties::of(&connack), QOS_MAXIMUM) {
         return if most < 2 { Ok(()) } else { Err(format!("Maximum QoS {most}")) };
     }
+
     client.publish(&Publish::new(&world.name("t"), "x").at(1, 1));
     client.expect(kind::PUBACK)?;
     client.publish(&Publish::new(&world.name("t"), "x").at(2, 2));
@@ -160,6 +164,7 @@ fn new_ids(world: &World) -> Outcome {
         ids.insert(told.first().ok_or_else(|| format!("no id: {connack:?}"))?.to_vec());
         clients.push(client);
     }
+
     if ids.len() == 2 { Ok(()) } else { Err(format!("one id for two: {ids:?}")) }
 }
 

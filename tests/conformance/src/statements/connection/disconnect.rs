@@ -58,6 +58,7 @@ fn too_large(world: &World) -> Outcome {
     let mut subscriber = world.open_b()?;
     subscriber.introduce(&Connect { properties: vec![0x27, 0, 0, 0, 100], ..world.connect("B") })?;
     subscriber.subscribe(&topic, 0)?;
+
     let mut client = world.client_a()?;
     client.publish(&Publish::new(&topic, "x".repeat(200)));
     client.publish(&Publish::new(&topic, "small"));

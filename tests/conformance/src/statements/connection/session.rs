@@ -75,10 +75,12 @@ fn back(world: &World, clean: bool) -> Result<(Client, bool), String> {
 fn resumes(world: &World) -> Outcome {
     let topic = world.name("t");
     lasting_subscriber(world, &topic)?;
+
     let (mut client, present) = back(world, false)?;
     if !present {
         return Err("Session Present is 0 for a stored session".to_owned());
     }
+
     let mut sender = world.client_a()?;
     sender.publish(&Publish::new(&topic, "still subscribed"));
     client.message_of("still subscribed").map(drop)
@@ -87,15 +89,18 @@ fn resumes(world: &World) -> Outcome {
 fn cleans(world: &World) -> Outcome {
     let topic = world.name("t");
     lasting_subscriber(world, &topic)?;
+
     let (client, present) = back(world, false)?;
     if !present {
         return Err("there was nothing to discard".to_owned());
     }
+
     client.leave()?;
     let (mut client, present) = back(world, true)?;
     if present {
         return Err("Session Present is 1 after a clean start".to_owned());
     }
+
     client.subscribe(&world.name("other"), 0)?;
     let mut sender = world.client_a()?;
     sender.publish(&Publish::new(&topic, "no more"));
@@ -106,11 +111,13 @@ fn cleans(world: &World) -> Outcome {
 fn keeps_messages(world: &World) -> Outcome {
     let topic = world.name("t");
     lasting_subscriber(world, &topic)?;
+
     let mut sender = world.client_a()?;
     for (id, payload) in [(1, "first"), (2, "second")] {
         sender.publish(&Publish::new(&topic, payload).at(1, id));
         sender.expect(kind::PUBACK)?;
     }
+
     let (mut client, _) = back(world, false)?;
     client.message_of("first")?;
     client.message_of("second").map(drop)
@@ -121,16 +128,21 @@ fn sends_again(world: &World) -> Outcome {
     let mut client = world.open_b()?;
     client.introduce(&world.connect("B").persistent(false))?;
     client.subscribe(&topic, 1)?;
+
     let mut sender = world.client_a()?;
     sender.publish(&Publish::new(&topic, "once more").at(1, 1));
+
     let first = client.message_of("once more")?;
     client.vanish();
+
     let (mut client, _) = back(world, false)?;
     let second = client.message_of("once more")?;
     client.send(&acknowledge(0x40, second.id));
+
     if first.dup || !second.dup || first.id != second.id {
         return Err(format!("first {first:?}, then {second:?}"));
     }
+
     Ok(())
 }
 
@@ -146,5 +158,6 @@ fn lasts(world: &World) -> Outcome {
         subscriber.send(&acknowledge(0x40, message.id));
         subscriber.is_silent_for(QUIET)?;
     }
+
     Ok(())
 }

@@ -29,6 +29,7 @@ fn answers(world: &World, frames: &[(u8, &[u8])], count: usize) -> Result<Vec<u8
     for (first, bytes) in frames {
         socket.send_frame(*first, bytes).map_err(|error| error.to_string())?;
     }
+
     let mut unread = Vec::new();
     let mut kinds = Vec::new();
     while kinds.len() < count {
@@ -40,10 +41,12 @@ fn answers(world: &World, frames: &[(u8, &[u8])], count: usize) -> Result<Vec<u8
             }
             Ok(0) | Err(_) => break,
         }
+
         while let Some(packet) = rollcall_client::mqtt::Packet::take(&mut unread) {
             kinds.push(packet.kind());
         }
     }
+
     Ok(kinds)
 }
 

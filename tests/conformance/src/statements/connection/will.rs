@@ -64,6 +64,7 @@ fn removed(world: &World) -> Outcome {
     let mut leaving = world.open()?;
     leaving.introduce(&world.connect("A").will(&topic, "left", 0, false))?;
     leaving.leave()?;
+
     let mut vanishing = world.open_b()?;
     vanishing.introduce(&world.connect("A").will(&topic, "vanished", 0, false))?;
     vanishing.vanish();
@@ -78,11 +79,13 @@ fn first_found(world: &World, retain: bool) -> Result<Publish, String> {
     client.introduce(&world.connect("A").will(&topic, "gone", 0, retain))?;
     client.vanish();
     watcher.message_of("gone")?;
+
     let mut later = world.open_b()?;
     later.introduce(&world.connect("later"))?;
     later.subscribe(&topic, 0)?;
     later.publish(&Publish::new(&topic, "marker"));
     let found = later.message()?;
+
     // Leaves nothing behind.
     later.publish(&Publish::new(&topic, "").retained());
     Ok(found)
@@ -116,6 +119,7 @@ fn user_properties(world: &World) -> Outcome {
     let mut client = world.open()?;
     client.introduce(&world.connect("A").will(&topic, "gone", 0, false).will_properties(&pairs))?;
     client.vanish();
+
     let will = watcher.message_of("gone")?;
     if will.properties == pairs { Ok(()) } else { Err(format!("wanted {pairs:02x?}, got {will:?}")) }
 }

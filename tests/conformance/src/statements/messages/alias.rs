@@ -47,12 +47,14 @@ fn highest(world: &World, properties: &[u8]) -> Result<u32, String> {
     let mut subscriber = world.open_b()?;
     subscriber.introduce(&world.connect("B").with(properties))?;
     subscriber.subscribe(&format!("{own}/#"), 0)?;
+
     let mut client = world.client_a()?;
     let mut highest = 0;
     for topic in ["a", "b", "c", "a", "b", "c"] {
         client.publish(&Publish::new(&format!("{own}/{topic}"), topic));
         highest = highest.max(number(&subscriber.message_of(topic)?.properties, ALIAS).unwrap_or(0));
     }
+
     Ok(highest)
 }
 
@@ -85,6 +87,7 @@ fn not_carried_on(world: &World) -> Outcome {
     client.is_alive()?;
     client.send(&DISCONNECT);
     client.is_closed()?;
+
     let mut client = world.client_a()?;
     client.publish(&with_alias("", 1));
     client.is_closed()
@@ -101,5 +104,6 @@ fn all_taken(world: &World) -> Outcome {
             subscriber.message_of(&alias.to_string())?;
         }
     }
+
     Ok(())
 }

@@ -123,10 +123,12 @@ fn published_again_at_2(world: &World) -> Outcome {
 fn released_again(world: &World) -> Outcome {
     let mut subscriber = lasting(world, 2)?;
     send(world, &["x"], 2)?;
+
     let message = subscriber.message_of("x")?;
     subscriber.send(&acknowledge(0x50, message.id));
     subscriber.expect(kind::PUBREL)?;
     subscriber.vanish();
+
     let mut subscriber = back(world)?;
     let again = subscriber.expect(kind::PUBREL)?;
     subscriber.send(&acknowledge(0x70, message.id));
@@ -148,9 +150,11 @@ fn again_in_order(world: &World) -> Outcome {
     let payloads = ["a", "b", "c", "d"];
     let mut subscriber = lasting(world, 1)?;
     send(world, &payloads, 1)?;
+
     for _ in payloads {
         subscriber.message()?;
     }
+
     subscriber.vanish();
     let mut subscriber = back(world)?;
     payloads.iter().try_for_each(|payload| subscriber.message_of(payload).map(drop))
@@ -159,10 +163,12 @@ fn again_in_order(world: &World) -> Outcome {
 fn released_in_order(world: &World) -> Outcome {
     let mut subscriber = lasting(world, 2)?;
     send(world, &["a", "b", "c", "d"], 2)?;
+
     let ids: Vec<u16> = (0..4).map(|_| subscriber.message().map(|message| message.id)).collect::<Result<_, _>>()?;
     for id in &ids {
         subscriber.send(&acknowledge(0x50, *id));
     }
+
     let released: Vec<u16> =
         (0..4).map(|_| subscriber.expect(kind::PUBREL).map(|pubrel| pubrel.id())).collect::<Result<_, _>>()?;
     if released == ids { Ok(()) } else { Err(format!("received {ids:?}, released {released:?}")) }
@@ -177,12 +183,14 @@ fn refused(world: &World) -> Outcome {
     let mut subscriber = lasting(world, 2)?;
     send(world, &["x"], 1)?;
     send(world, &["y"], 2)?;
+
     let one = subscriber.message_of("x")?;
     let other = subscriber.message_of("y")?;
     subscriber.send(&refusal(0x40, one.id));
     subscriber.send(&refusal(0x50, other.id));
     subscriber.is_alive()?;
     subscriber.vanish();
+
     let mut subscriber = back(world)?;
     send(world, &["new"], 1)?;
     subscriber.message_of("new").map(drop)
@@ -207,6 +215,7 @@ fn used_again(world: &World, qos: u8) -> Outcome {
         hand_over(&mut client, &Publish { dup, ..Publish::new(&topic, payload).at(qos, 9) })?;
         subscriber.message_of(payload)?;
     }
+
     Ok(())
 }
 
@@ -222,12 +231,15 @@ fn new_after_refusal(world: &World) -> Outcome {
     let topic = world.name("t");
     let mut subscriber = world.subscriber(&topic, 0)?;
     let mut client = world.client_a()?;
+
     // A topic that is the server's own.
     client.publish(&Publish::new("$SYS/x", "refused").at(2, 9));
+
     let pubrec = client.expect(kind::PUBREC)?;
     if pubrec.body.get(2).is_none_or(|code| *code < 0x80) {
         return Err(format!("wanted a refusal: {pubrec:?}"));
     }
+
     hand_over(&mut client, &Publish::new(&topic, "taken").at(2, 9))?;
     subscriber.message_of("taken").map(drop)
 }

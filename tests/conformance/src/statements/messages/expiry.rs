@@ -57,6 +57,7 @@ fn will_is_called_off(world: &World) -> Outcome {
         client.introduce(&connect.will_properties(&[WILL_DELAY, 0, 0, 0, 2]))?;
         client.vanish();
     }
+
     watcher.message_of("second").map(drop)
 }
 
@@ -67,11 +68,13 @@ fn found_later(world: &World) -> Result<Publish, String> {
     subscriber.introduce(&world.connect("B").persistent(true))?;
     subscriber.subscribe(&topic, 1)?;
     subscriber.leave()?;
+
     let mut client = world.client_a()?;
     for (id, payload, expiry) in [(1, "short", A_SECOND), (2, "long", HUNDRED_SECONDS)] {
         client.publish(&Publish::new(&topic, payload).at(1, id).with(&expiry));
         client.expect(kind::PUBACK)?;
     }
+
     client.is_silent_for(MORE_THAN_A_SECOND)?;
     let mut back = world.open()?;
     back.introduce(&world.connect("B").persistent(false))?;
@@ -97,10 +100,12 @@ fn session_ends(world: &World) -> Outcome {
         connect.clean = clean;
         connect
     };
+
     let mut client = world.open_b()?;
     client.introduce(&connect(true))?;
     client.leave()?;
     world.client_a()?.is_silent_for(2 * MORE_THAN_A_SECOND)?;
+
     let connack = world.open()?.introduce(&connect(false))?;
     if connack.body.first() == Some(&0) { Ok(()) } else { Err(format!("still there: {connack:?}")) }
 }

@@ -40,6 +40,7 @@ fn too_many(world: &World) -> Outcome {
     for id in (1..=u16::MAX).take(usize::try_from(most).unwrap_or(usize::MAX).saturating_add(1)) {
         client.publish(&publish.clone().at(2, id));
     }
+
     // Each is received and none released.
     loop {
         match client.receive()? {
@@ -56,11 +57,13 @@ fn without_quota(world: &World) -> Result<(Client, Publish), String> {
     let mut subscriber = world.open_b()?;
     subscriber.introduce(&world.connect("B").with(&[RECEIVE_MAXIMUM, 0, 2]))?;
     subscriber.subscribe(&world.name("t"), 2)?;
+
     let mut client = world.client_a()?;
     for (id, payload) in [(1, "a"), (2, "b"), (3, "c")] {
         client.publish(&Publish::new(&world.name("t"), payload).at(1, id));
         client.expect(kind::PUBACK)?;
     }
+
     let first = subscriber.message_of("a")?;
     subscriber.message_of("b")?;
     Ok((subscriber, first))

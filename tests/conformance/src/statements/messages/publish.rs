@@ -88,10 +88,12 @@ fn handed_on(world: &World, publish: &Publish, options: u8) -> Result<Publish, S
     let mut subscriber = world.subscriber(&String::from_utf8_lossy(&publish.topic), options)?;
     let mut client = world.client_a()?;
     client.publish(publish);
+
     let message = subscriber.message()?;
     if (&message.topic, &message.payload) != (&publish.topic, &publish.payload) {
         return Err(format!("sent {publish:?}, got {message:?}"));
     }
+
     Ok(message)
 }
 
@@ -123,6 +125,7 @@ fn retain_as_published(world: &World) -> Outcome {
             return Err(format!("{message:?}"));
         }
     }
+
     Ok(())
 }
 
@@ -201,9 +204,11 @@ fn in_order(world: &World) -> Outcome {
     for number in 0..IN_A_ROW {
         client.publish(&Publish::new(&topic, number.to_string()));
     }
+
     for number in 0..IN_A_ROW {
         subscriber.message_of(&number.to_string())?;
     }
+
     Ok(())
 }
 

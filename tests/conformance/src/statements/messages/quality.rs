@@ -119,6 +119,7 @@ fn same_id(world: &World) -> Outcome {
         client.send(&acknowledge(0x62, id));
         answers(&mut client, kind::PUBCOMP, id)?;
     }
+
     client.is_alive()
 }
 
@@ -138,6 +139,7 @@ fn sent_at_2(world: &World) -> Outcome {
     client.publish(&Publish::new(&topic, "x").at(2, 9));
     answers(&mut client, kind::PUBREC, 9)?;
     client.send(&acknowledge(0x62, 9));
+
     let message = subscriber.message_of("x")?;
     subscriber.send(&acknowledge(0x50, message.id));
     answers(&mut subscriber, kind::PUBREL, message.id)?;
@@ -154,6 +156,7 @@ fn once(world: &World) -> Outcome {
         client.publish(&again);
         answers(&mut client, kind::PUBREC, 9)?;
     }
+
     client.send(&acknowledge(0x62, 9));
     answers(&mut client, kind::PUBCOMP, 9)?;
     client.publish(&Publish::new(&topic, "marker"));
@@ -167,15 +170,18 @@ fn lower_qos(world: &World) -> Outcome {
         let mut subscriber = world.subscriber(&topic, granted)?;
         let mut client = world.client_a()?;
         client.publish(&Publish::new(&topic, "x").at(published, 1));
+
         if published == 2 {
             answers(&mut client, kind::PUBREC, 1)?;
             client.send(&acknowledge(0x62, 1));
         }
+
         let message = subscriber.message_of("x")?;
         if message.qos != wanted {
             return Err(format!("granted {granted}, published at {published}: {message:?}"));
         }
     }
+
     Ok(())
 }
 
@@ -202,6 +208,7 @@ fn delivered_in_order(world: &World) -> Outcome {
     for id in 1..=10 {
         client.publish(&Publish::new(&topic, id.to_string()).at(1, id));
     }
+
     for id in 1..=10 {
         let message = subscriber.message_of(&id.to_string())?;
         if message.qos != 1 {
@@ -209,6 +216,7 @@ fn delivered_in_order(world: &World) -> Outcome {
         }
         subscriber.send(&acknowledge(0x40, message.id));
     }
+
     Ok(())
 }
 
@@ -217,13 +225,16 @@ fn receive_maximum(world: &World) -> Outcome {
     let mut subscriber = world.open_b()?;
     subscriber.introduce(&Connect { properties: vec![0x21, 0, 2], ..world.connect("B") })?;
     subscriber.subscribe(&topic, 1)?;
+
     let mut client = world.client_a()?;
     for id in 1..=4 {
         client.publish(&Publish::new(&topic, id.to_string()).at(1, id));
         answers(&mut client, kind::PUBACK, id)?;
     }
+
     let first = subscriber.message_of("1")?;
     subscriber.message_of("2")?;
+
     // Nothing but the ping's answer until one is acknowledged.
     subscriber.is_alive()?;
     subscriber.send(&acknowledge(0x40, first.id));

@@ -147,6 +147,7 @@ fn not_stored(world: &World) -> Outcome {
     client.is_alive()?;
     finds(world, "B", "marker", false)?;
     retain(world, &mut client, "kept")?;
+
     client.publish(&Publish::new(&world.name("t"), "passing"));
     client.is_alive()?;
     finds(world, "C", "kept", true)?;
@@ -166,6 +167,7 @@ fn handling_0(world: &World) -> Outcome {
 fn handling_1(world: &World) -> Outcome {
     let mut client = world.client_a()?;
     retain(world, &mut client, "kept")?;
+
     let mut subscriber = world.subscriber(&world.name("t"), 0x10)?;
     subscriber.message_of("kept")?;
     subscriber.subscribe(&world.name("t"), 0x10)?;

@@ -48,11 +48,14 @@ fn granted_qos(world: &World) -> Outcome {
 fn completed(world: &World) -> Outcome {
     let mut chosen = member(world, "B", true, 2)?;
     send(world, "x", 2)?;
+
     let first = chosen.message_of("x")?;
     let _other = member(world, "C", false, 2)?;
     chosen.vanish();
+
     let mut back = world.open()?;
     back.introduce(&world.connect("B").persistent(false))?;
+
     let second = back.message_of("x")?;
     if (second.id, second.dup) == (first.id, true) { Ok(()) } else { Err(format!("{first:?}, then {second:?}")) }
 }
@@ -61,11 +64,13 @@ fn completed(world: &World) -> Outcome {
 fn other_finds(world: &World, qos: u8, answer: impl Fn(u16) -> Vec<u8>) -> Outcome {
     let mut chosen = member(world, "B", false, qos)?;
     send(world, "for one", qos)?;
+
     let message = chosen.message_of("for one")?;
     let mut other = member(world, "C", false, qos)?;
     chosen.send(&answer(message.id));
     chosen.is_alive()?;
     chosen.leave()?;
+
     // What goes to another member goes at once.
     other.is_alive()?;
     send(world, "marker", 1)?;

@@ -128,6 +128,7 @@ fn replaced(world: &World) -> Outcome {
     let topic = world.name("t");
     let mut subscriber = world.subscriber(&topic, 0)?;
     subscriber.subscribe(&topic, 0)?;
+
     let mut client = world.client_a()?;
     client.publish(&Publish::new(&topic, "once"));
     client.publish(&Publish::new(&topic, "marker"));
@@ -138,17 +139,21 @@ fn replaced(world: &World) -> Outcome {
 fn several(world: &World) -> Outcome {
     let mut subscriber = world.open_b()?;
     subscriber.introduce(&world.connect("B"))?;
+
     let topics = ["X", "Y"].map(|rest| world.name(rest));
     subscriber.send(&subscribe(world.version, 1, &topics.each_ref().map(|topic| (topic.as_str(), 0))));
+
     let suback = subscriber.expect(kind::SUBACK)?;
     if codes_of(world, &suback) != [0, 0] {
         return Err(format!("wanted two codes: {suback:?}"));
     }
+
     let mut client = world.client_a()?;
     for topic in topics {
         client.publish(&Publish::new(&topic, &topic));
         subscriber.message_of(&topic)?;
     }
+
     Ok(())
 }
 
@@ -210,6 +215,7 @@ fn stops(world: &World) -> Outcome {
     let mut subscriber = world.subscriber(&topics[0], 0)?;
     subscriber.subscribe(&topics[1], 0)?;
     leave_topics(world, &mut subscriber, &[&topics[0]])?;
+
     let mut client = world.client_a()?;
     client.publish(&Publish::new(&topics[0], "no more"));
     client.publish(&Publish::new(&topics[1], "marker"));
@@ -228,10 +234,12 @@ fn unsubscribe_several(world: &World) -> Outcome {
     subscriber.subscribe(&topics[1], 0)?;
     subscriber.subscribe(&topics[2], 0)?;
     leave_topics(world, &mut subscriber, &[&topics[0], &topics[1]])?;
+
     let mut client = world.client_a()?;
     for topic in &topics {
         client.publish(&Publish::new(topic, topic));
     }
+
     subscriber.message_of(&topics[2]).map(drop)
 }
 
@@ -252,6 +260,7 @@ fn identified(world: &World, filters: &[(&str, u8, u8)]) -> Result<Client, Strin
         subscriber.send(&packet(0x82, &[vec![0, 1], list, text(filter.as_bytes()), vec![*qos]].concat()));
         subscriber.expect(kind::SUBACK)?;
     }
+
     Ok(subscriber)
 }
 
@@ -271,6 +280,7 @@ fn overlapping(world: &World) -> Outcome {
     client.publish(&Publish::new(&topic, "x").at(2, 1));
     client.expect(kind::PUBREC)?;
     client.publish(&Publish::new(&topic, "marker"));
+
     let mut highest = 0;
     let mut identifiers = BTreeSet::new();
     loop {
@@ -281,6 +291,7 @@ fn overlapping(world: &World) -> Outcome {
         highest = highest.max(message.qos);
         identifiers.extend(values(&message.properties, SUBSCRIPTION).concat());
     }
+
     let right = highest == 1 && identifiers == BTreeSet::from([0x5B, 0x5D]);
     if right { Ok(()) } else { Err(format!("QoS {highest}, identifiers {identifiers:02x?}")) }
 }

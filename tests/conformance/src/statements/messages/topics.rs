@@ -85,11 +85,13 @@ fn matching(world: &World) -> Outcome {
         arrives(world, &format!("{own}{filter}"), &format!("{own}{topic}"))
             .map_err(|sentence| format!("{filter} and {topic}: {sentence}"))?;
     }
+
     for (filter, topic, other) in
         [("/+", "/a/b", "/a"), ("/+", "", "/a"), ("/a/#", "/ab", "/a"), ("/+/c", "/b/d", "/b/c")]
     {
         only_second_arrives(world, &format!("{own}{filter}"), &format!("{own}{topic}"), &format!("{own}{other}"))?;
     }
+
     Ok(())
 }
 

@@ -103,10 +103,12 @@ impl World {
             owed: BTreeMap::new(),
             seen: BTreeSet::new(),
         };
+
         if is_about_to_wrap {
             static USED: OnceLock<Session> = OnceLock::new();
             world.session = USED.get_or_init(|| world.session_about_to_wrap()).clone();
         }
+
         world.open();
         Some(world)
     }
@@ -133,6 +135,7 @@ impl World {
 
     fn open(&mut self) {
         self.connection = Connection::new(Arc::clone(&self.limits), 7, self.now);
+
         let connect = Connect {
             protocol: self.protocol,
             client_id: "c".into(),
@@ -148,10 +151,13 @@ impl World {
             authentication_data: Vec::new(),
             user_properties: Vec::new(),
         };
+
         let asked = self.connection.handle(Event::Packet(Packet::Connect(Box::new(connect))), None, self.now);
         assert!(matches!(asked[..], [Effect::Admit(_)]), "{asked:?}");
+
         let admitted = self.connection.handle(Event::Admitted { session_present: true }, None, self.now);
         assert!(matches!(admitted[..], [Effect::Send(Outgoing::ConnAck(_))]), "{admitted:?}");
+
         let more = u16::from(self.broken == Broken::OneMoreUnderWay);
         let terms = AttachParams {
             session_expiry_s: 100,
@@ -178,6 +184,7 @@ impl World {
             one.sent = false;
             one.published = false;
         }
+
         self.handing.retain(|_, one| one.exactly_once);
         self.handing.values_mut().for_each(|one| one.late = true);
         self.earlier = self.handing.len() + self.received.len();
@@ -203,10 +210,12 @@ impl World {
         if !matches!(effects, [Effect::End(_)]) {
             return Err(format!("{what}: expected the end, came {effects:?}"));
         }
+
         let after = self.handle(Event::Packet(Packet::PingReq));
         if !after.is_empty() {
             return Err(format!("after the end came {after:?}"));
         }
+
         self.reconnect(self.client_max);
         Ok(true)
     }
@@ -235,6 +244,7 @@ impl World {
                     (_, false) => 1,
                     (_, true) => 3,
                 };
+
                 let id = **id;
                 self.acknowledge(kind, id)
             }
@@ -313,6 +323,7 @@ impl World {
         if (qos == QoS::AtMostOnce) != publish.packet_id.is_none() {
             return Err(format!("{publish:?} at {qos:?}"));
         }
+
         if publish.dup {
             self.seen.insert("DUP");
             let one = publish.packet_id.and_then(|id| self.under_way.get_mut(&id));
@@ -327,6 +338,7 @@ impl World {
             if self.last_new >= number {
                 return Err(format!("{topic} came after {:?}", self.last_new));
             }
+
             self.last_new = number;
             if let Some(id) = publish.packet_id {
                 let one = UnderWay { topic, qos, released: false, sent: true, published: true };
@@ -335,6 +347,7 @@ impl World {
                 }
             }
         }
+
         let count = self.under_way.values().filter(|one| one.published).count();
         let most = usize::from(self.client_max);
         if count > most { Err(format!("{count} under way, Receive Maximum is {most}")) } else { Ok(()) }
@@ -348,6 +361,7 @@ impl World {
             1 | 2 => Packet::PubRec { packet_id: id, refused },
             _ => Packet::PubComp(id),
         };
+
         let effects = self.handle(Event::Packet(packet));
         let pubrel = |code| Effect::Send(Outgoing::PubRel(id, code));
         let state = self.under_way.get(&id).filter(|one| one.sent).map(|one| (one.qos, one.released));
@@ -378,37 +392,47 @@ impl World {
             topic_alias: None,
             has_subscription_id: false,
         };
+
         let effects = self.handle(Event::Packet(Packet::Publish(publish)));
         if at_most_once {
             return self.expect("PUBLISH at 0", &effects, &[Effect::Publish { message, receipt: None }]);
         }
+
         let most = match self.protocol {
             Protocol::V5 => usize::from(self.limits.receive_maximum),
             _ => INBOUND_MAX_V3,
         };
+
         if let Some(one) = self.handing.get_mut(&id).filter(|one| one.exactly_once || exactly_once || dup) {
             one.asked_again = true;
             return self.expect("PUBLISH under way", &effects, &[]);
         }
+
         if self.received.contains(&id) {
             if !dup && !self.repeated.insert(id) {
                 return self.expect_end("repeated without DUP and end", &effects);
             }
+
             let answer = match exactly_once {
                 true => Outgoing::PubRec(id, ReasonCode::Success),
                 false => Outgoing::PubAck(id, ReasonCode::PacketIdentifierInUse),
             };
+
             return self.expect("PUBLISH received", &effects, &[Effect::Send(answer)]);
         }
+
         if self.handing.values().map(|one| one.messages).sum::<usize>() + self.received.len() >= most + self.earlier {
             return self.expect_end("more than Receive Maximum", &effects);
         }
+
         let unused = Handing { exactly_once, asked_again: false, late: false, messages: 0 };
         let one = self.handing.entry(id).or_insert(unused);
         one.messages += 1;
+
         if one.messages > 1 {
             self.seen.insert("a reused packet id");
         }
+
         let receipt = Some(Receipt { packet_id: id, exactly_once });
         self.expect("PUBLISH", &effects, &[Effect::Publish { message, receipt }])
     }
@@ -433,27 +457,33 @@ impl World {
             }
             _ => (PublishOutcome::OverQuota { retry_after_ms: 1 }, ReasonCode::QuotaExceeded),
         };
+
         let effects =
             self.handle(Event::Published { receipt: Receipt { packet_id: id, exactly_once }, outcome: verdict });
         self.handing.entry(id).and_modify(|one| one.messages -= 1);
         self.handing.retain(|_, one| one.messages > 0);
+
         if exactly_once && matches!(code, ReasonCode::Success | ReasonCode::NoMatchingSubscribers) {
             self.received.insert(id);
         }
+
         let answer = if exactly_once { Outgoing::PubRec(id, code) } else { Outgoing::PubAck(id, code) };
         self.expect("a verdict", &effects, &[Effect::Send(answer)])
     }
 
     fn late_verdict(&mut self, id: NonZeroU16, accepted: bool) -> Step {
         self.seen.insert("a late verdict");
+
         let answers = self.session.finish_late_dispatch(id, accepted);
         let asked_again = self.handing.remove(&id).is_some_and(|one| one.asked_again);
         if accepted {
             self.received.insert(id);
         }
+
         if asked_again {
             self.owed.insert(id, if accepted { ReasonCode::Success } else { ReasonCode::UnspecifiedError });
         }
+
         if answers == asked_again { Ok(true) } else { Err(format!("a late verdict for {id}: answered {answers}")) }
     }
 
@@ -471,16 +501,19 @@ impl World {
                     retain_as_published: false,
                     retain_handling: RetainHandling::Never,
                 };
+
                 let subscribe =
                     Subscribe { packet_id: id, subscription_id: None, user: Vec::new(), filters: vec![asked.clone()] };
                 let effects = self.handle(Event::Packet(Packet::Subscribe(subscribe)));
                 if !is_valid {
                     return self.expect_end("no filter", &effects);
                 }
+
                 let wanted = [(asked.clone(), None)].into();
                 let subscribe =
                     Effect::Subscribe { packet_id: id, subscription_id: None, user: Vec::new(), filters: wanted };
                 self.expect("SUBSCRIBE", &effects, &[subscribe])?;
+
                 let answers = vec![SubscribeResult::Granted { qos: QoS::AtLeastOnce, is_new: true }];
                 let filters = vec![asked];
                 let answered =
@@ -495,6 +528,7 @@ impl World {
                     filters: filters.clone(),
                     user: Vec::new(),
                 }));
+
                 match is_valid {
                     true => self.expect(
                         "UNSUBSCRIBE",

@@ -20,6 +20,7 @@ pub(crate) fn of_replica(facts: &Facts, node: NodeId, index: u64, state: &Partit
     for (_, connection) in facts.open().filter(|(_, connection)| connection.key.0 == state.partition()) {
         let key = &connection.key;
         let Some(claim) = facts.claims.get(key).filter(|claim| claim.index <= index) else { continue };
+
         let status = state.status(claim.client_id.as_str());
         let lost = status.epoch < Some(key.1) && facts.status_at(&claim.client_id, LogIndex(index)).epoch.is_some();
         if lost {
@@ -30,6 +31,7 @@ pub(crate) fn of_replica(facts: &Facts, node: NodeId, index: u64, state: &Partit
             ));
         }
     }
+
     Ok(())
 }
 
@@ -43,5 +45,6 @@ pub(crate) fn at_the_end(facts: &Facts) -> Verdict {
             return Err((NAME, format!("epoch {} of {} is lost; on record {status:?}", key.1, claim.client_id)));
         }
     }
+
     Ok(())
 }

@@ -19,11 +19,13 @@ pub(crate) fn of_connects(connects: &mut Connects, change: &Change<'_>) -> Verdi
         if claim.client_id != event.client_id {
             return Err((NAME, format!("the claim of {} was told as one of {}", claim.client_id, event.client_id)));
         }
+
         if let Some(first) = connects.claimed.insert(claim.peer.clone(), event.epoch.0) {
             let socket = &claim.peer;
             let client_id = &claim.client_id;
             return Err((NAME, format!("socket {socket} of {client_id} claimed epoch {first}, then {}", event.epoch)));
         }
     }
+
     Ok(())
 }

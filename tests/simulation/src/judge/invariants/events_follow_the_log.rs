@@ -48,8 +48,10 @@ impl Readers {
         let Some(cursor) = self.cursors.get_mut(&(me, partition)) else {
             return Err((NAME, format!("node {me} reads {at} of partition {partition} before it began")));
         };
+
         let after = (Bound::Excluded(*cursor), Bound::Unbounded);
         let next = self.events.get(&partition).and_then(|events| events.range(after).next());
+
         // Readers get times as clocks show them.
         let facts = |e: &FeedEntry| (e.client_id.clone(), e.epoch, e.owner, e.transition.clone());
         match next {

@@ -23,12 +23,14 @@ pub(crate) fn of_change(world: &World, facts: &Facts, change: &Change<'_>) -> Ve
             DisconnectReason::NodeLost => world.has_lease(connection.owner),
             _ => true,
         };
+
         if wrong {
             let id = &event.client_id;
             let epoch = event.epoch;
             return Err((NAME, format!("{id} {epoch} is ended as {} while {} serves it", reason.name(), event.owner)));
         }
     }
+
     Ok(())
 }
 

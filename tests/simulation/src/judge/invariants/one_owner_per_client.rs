@@ -28,5 +28,6 @@ pub(crate) fn of_sockets(facts: &Facts) -> Verdict {
             ));
         }
     }
+
     Ok(())
 }

@@ -47,22 +47,27 @@ pub(crate) fn of_answer(facts: &Facts, query: &Query, answer: &OnlineStatus) -> 
     let node = query.node;
     let id = &query.client_id;
     let told = |detail: String| Err((NAME, format!("node {node} answers {answer:?} about {id}: {detail}")));
+
     let committed = facts.committed.get(&GroupId::partition(query.partition)).copied().unwrap_or(0);
     if at.0 >= committed {
         return told(format!("only {committed} entries are committed"));
     }
+
     if at.0 < query.least.index {
         return told(format!("position {} had been applied somewhere when the question came", query.least.index));
     }
+
     let status = facts.status_at(id, at);
     let name = status.node.and_then(|node| facts.cluster.member(node)).map(|member| &member.name);
     if (status.online, status.epoch, name) != (answer.online, answer.epoch, answer.node.as_ref()) {
         return told(format!("the log says {status:?} there"));
     }
+
     if let (Some(epoch), Some(least)) = (answer.epoch, query.least.told)
         && (epoch, !answer.online) < least
     {
         return told(format!("epoch {}, ended: {}, had been answered when the question came", least.0, least.1));
     }
+
     Ok(())
 }

@@ -62,6 +62,7 @@ pub(crate) fn of_change(wills: &mut Wills, change: &Change<'_>) -> Verdict {
             (Transition::Alert(_), _) => {}
         }
     }
+
     let wrong = wills.wills.iter().find(|(_, will)| matches!(will, Will::Owed | Will::FiredEarly));
     wrong.map_or(Ok(()), |((_, epoch), will)| {
         Err((NAME, format!("after entry {} the will of epoch {epoch} is {will:?}", change.index)))
@@ -71,6 +72,7 @@ pub(crate) fn of_change(wills: &mut Wills, change: &Change<'_>) -> Verdict {
 impl Wills {
     fn claimed(&mut self, key: ClaimKey, claim: &ClaimDetails, at: ClusterTime) {
         let before = self.last.insert(claim.client_id.clone(), key);
+
         // This connection ends the session of the one before, or goes on with it. A will that was owed has fired before this
         // event.
         if let Some(will) = before.and_then(|before| self.wills.get_mut(&before)) {
@@ -81,6 +83,7 @@ impl Wills {
                 _ => {}
             }
         }
+
         if let Some(will) = &claim.will {
             let wait_s = will.delay_s.min(claim.session_expiry_s);
             self.wills.insert(key, Will::Held(u64::from(wait_s) * 1000));
@@ -113,6 +116,7 @@ impl Wills {
         if self.left.contains(&key) {
             return Err((NAME, format!("the will of epoch {} fires after its client has left for good", key.1)));
         }
+
         let known = self.wills.get(&key).copied();
         let now = match known {
             Some(Will::Owed) => Will::Fired,
@@ -125,6 +129,7 @@ impl Wills {
                 ));
             }
         };
+
         self.wills.insert(key, now);
         Ok(())
     }

@@ -9,10 +9,12 @@ use rollcall_types::QoS;
 fn move_ahead_of_a_copy(c: &mut Cluster, publisher: &Client) -> Check {
     let device = c.connect(4, Connect::persistent("sensor"));
     c.subscribe(&device, FILTER, QoS::AtLeastOnce);
+
     let delay = c.hold(Calls::of(Kind::Stream).from(PUBLISHER_NODE).to(3));
     publisher.publish(TOPIC, "before", QoS::AtMostOnce);
     c.until("the first copy", |_| device.payloads() == ["before"]);
     device.disconnect();
+
     let moved = c.connect(3, Connect::persistent("sensor"));
     publisher.publish(TOPIC, "after", QoS::AtMostOnce);
     publisher.disconnect();

@@ -75,6 +75,7 @@ fn a_replica_without_a_lease_sends_everything() {
         c.lose(Calls::of(Kind::Heartbeat).from(replica));
         c.lose(Calls::of(Kind::ClusterPropose).from(replica));
         c.wait_until_fenced(replica);
+
         let car = device(c, 5, "car", "status/car");
         let watcher = subscriber(c, 4, Connect::clean("watcher"), "status/#");
         begin_poll(c, 4, replica);
@@ -90,6 +91,7 @@ fn a_replica_that_lacks_a_nodes_routes_sends_it_every_will() {
         let replica = follower(c);
         c.lose(Calls::of(Kind::Stream).from(4).to(replica));
         c.restart(replica);
+
         let car = device(c, 5, "car", "status/car");
         begin_poll(c, 4, replica);
         car.abort();
@@ -102,6 +104,7 @@ fn a_will_goes_to_the_announcers_of_a_pattern_unless_it_names_its_own_client() {
     catches(Mutant::FeedIgnoresPatterns, Setup::default(), |c| {
         begin_poll(c, 4, 1);
         c.fold(4, "devices/{id}/#");
+
         let phone = subscriber(c, 4, Connect::clean("phone"), "devices/phone/#");
         let unneeded = c.count(feed_reads(4).replies().containing("truck"));
         device(c, 5, "truck", "devices/truck/status").abort();
@@ -119,6 +122,7 @@ fn the_feed_closes_a_revoked_connection_and_gives_its_will_to_the_new_owner() {
         begin_poll(c, 5, 1);
         begin_poll(c, 4, 1);
         c.lose(Calls::of(Kind::ClaimEnded).to(4));
+
         let new = c.begin_connect(5, Connect::clean("car"));
         c.within(PROMPTLY_MS, "the takeover", |_| old.is_closed() && new.has_connack())?;
         c.expect_payloads(&watcher, &["car"])
@@ -133,6 +137,7 @@ fn subscribers_get_each_later_event_and_will_once_and_no_earlier_one() {
         let gaps = subscriber(c, 4, Connect::clean("gaps"), rollcall_contracts::EventsGap::TOPIC);
         begin_poll(c, 4, 1);
         (0..12).for_each(|number| device(c, 1, &format!("early{number}"), "status").abort());
+
         let ids: Vec<_> = (0..8).map(|number| format!("car{number}")).collect();
         let cars: Vec<_> = ids.iter().map(|id| device(c, 1, id, "status")).collect();
         let mut subscribe =
@@ -140,6 +145,7 @@ fn subscribers_get_each_later_event_and_will_once_and_no_earlier_one() {
         let plain = subscribe(4, "plain", "$events/client_disconnected");
         let events = [4, 5].map(|node| subscribe(node, "events", "$share/g/$events/client_disconnected"));
         let wills = [4, 5].map(|node| subscribe(node, "wills", "$share/g/status"));
+
         cars.iter().for_each(Client::abort);
         c.run(PROMPTLY_MS);
         for members in [&[plain][..], &events[..], &wills[..]] {
@@ -147,6 +153,7 @@ fn subscribers_get_each_later_event_and_will_once_and_no_earlier_one() {
             received.sort();
             ensure(received == ids, format!("received {received:?}"))?;
         }
+
         c.expect_payloads(&gaps, &[])
     });
 }
@@ -157,16 +164,20 @@ fn an_inbox_group_gets_its_wills_and_events_from_another_nodes_partition() {
         let replica = c.leader(0);
         let leader = c.inbox_leader(1);
         assert_ne!(replica, leader);
+
         let id =
             |name, partition| (0..99).map(|n| format!("{name}{n}")).find(|id| c.partition_of(id) == partition).unwrap();
         let watcher = id("watcher", 1);
         let car = id("car", 0);
         let truck = id("truck", 0);
+
         begin_poll(c, leader, replica);
         let watcher = subscriber(c, leader, Connect::persistent(&watcher), "status/#");
+
         // This ends a poll that began before filtering was active.
         device(c, replica, &car, "status/car").abort();
         c.within(PROMPTLY_MS, "the will", |_| watcher.payloads().len() == 1)?;
+
         let unneeded = c.count(feed_reads(leader).replies().containing("truck"));
         device(c, replica, &truck, "other").abort();
         c.run(PROMPTLY_MS);
@@ -174,6 +185,7 @@ fn an_inbox_group_gets_its_wills_and_events_from_another_nodes_partition() {
         c.connect(replica, Connect::clean(&car));
         c.run(PROMPTLY_MS);
         ensure(subjects(&watcher) == [car.as_str(); 2], format!("received {:?}", subjects(&watcher)))?;
+
         ensure(c.matched(unneeded) == 0, "the group's leader received an entry that it does not need")
     });
 }
@@ -184,6 +196,7 @@ fn a_long_poll_wakes_promptly_and_replays_no_will_or_event_to_a_new_subscription
         begin_poll(c, 4, 1);
         device(c, 5, "car", "devices/phone").abort();
         c.run(PROMPTLY_MS);
+
         let phone = subscriber(c, 4, Connect::clean("phone"), filter);
         let status = c.spawn(4, |member| async move {
             member
@@ -192,11 +205,13 @@ fn a_long_poll_wakes_promptly_and_replays_no_will_or_event_to_a_new_subscription
                 .wait_for_status(ClientId::new("truck").unwrap(), true, Duration::from_secs(9))
                 .await
         });
+
         c.run(PROMPTLY_MS);
         c.connect(5, Connect::clean("truck"));
         c.within(PROMPTLY_MS, "the long poll", |_| status.ready().is_some_and(|status| status.unwrap().online))?;
         c.expect_payloads(&phone, &[])
     };
+
     // This SUBSCRIBE advances the cursor itself, which hides the mutant.
     passes(Setup::default(), |c| script(c, "devices/phone"));
     catches(Mutant::FeedUnfilteredFromOldCursor, Setup::default(), |c| script(c, "$events/client_disconnected"));
@@ -209,14 +224,17 @@ fn a_stream_has_no_gap_when_its_node_stops_and_resumes_filtering() {
         let mut cursors: Vec<_> = start.into_iter().flatten().collect();
         for round in 0..2 {
             let ids = ["skipped", "unreported", "live"].map(|name| format!("{name}{round}"));
+
             // A node reads unfiltered for two more seconds after a stream.
             c.run(round * 2000);
             begin_poll(c, 4, 1);
+
             let unneeded = c.count(feed_reads(4).replies().containing(&ids[0]));
             c.connect(5, Connect::clean(&ids[0]));
             begin_poll(c, 4, 1);
             c.connect(5, Connect::clean(&ids[1]));
             ensure(c.matched(unneeded) == 0, "node 4 reads unfiltered without a stream")?;
+
             let stream = c.spawn(4, |member| async move {
                 let mut received = Vec::new();
                 while received.len() < 3 {
@@ -224,15 +242,19 @@ fn a_stream_has_no_gap_when_its_node_stops_and_resumes_filtering() {
                     received.extend(batch.entries.iter().map(|(_, entry)| entry.client_id.as_str().to_owned()));
                     cursors = batch.through;
                 }
+
                 (received, cursors)
             });
+
             c.run(PROMPTLY_MS);
             c.connect(5, Connect::clean(&ids[2]));
             c.run(PROMPTLY_MS);
+
             let (received, through) = stream.ready().ok_or("the stream is late")?;
             ensure(received == ids, format!("received {received:?}"))?;
             cursors = through;
         }
+
         Ok(())
     });
 }

@@ -11,12 +11,14 @@ fn an_acknowledged_message_survives_the_death_of_the_publishers_node() {
         let subscriber = c.connect(4, Connect::clean("s"));
         let publisher = c.connect(5, Connect::clean("p"));
         c.subscribe(&subscriber, "orders", QoS::AtLeastOnce);
+
         let delayed = c.hold(Calls::of(Kind::Stream).from(5).to(4));
         let sent = publisher.publish("orders", "first", QoS::AtLeastOnce);
         if c.within(300, "PUBACK", |_| sent.is_acked()).is_err() {
             c.release(delayed);
             c.until("PUBACK", |_| sent.is_acked());
         }
+
         c.kill(5);
         c.expect_payloads(&subscriber, &["first"])
     });
@@ -28,13 +30,16 @@ fn a_retransmitted_batch_is_delivered_once() {
         let subscriber = c.connect(4, Connect::clean("s"));
         let publisher = c.connect(5, Connect::clean("p"));
         c.subscribe(&subscriber, "orders", QoS::ExactlyOnce);
+
         let batches = c.count(Calls::of(Kind::Stream).from(5).to(4).containing("first"));
         let lost = c.lose(Calls::of(Kind::Stream).from(5).to(4).replies());
+
         publisher.publish("orders", "first", QoS::ExactlyOnce);
         c.expect_payloads(&subscriber, &["first"])?;
         c.release(lost);
         c.publish(&publisher, "orders", "second", QoS::ExactlyOnce);
         assert_eq!(c.matched(batches), 2);
+
         c.expect_payloads(&subscriber, &["first", "second"])
     });
 }
@@ -45,6 +50,7 @@ fn a_session_that_resumes_on_another_node_receives_its_queued_messages_and_wills
         let publisher = c.connect(5, Connect::clean("p").will("orders", "will", QoS::AtLeastOnce));
         let retained = publisher.publish_retained("orders", "retained", QoS::AtLeastOnce);
         c.until("PUBACK", |_| retained.is_acked());
+
         let first = c.connect(4, Connect::persistent("s"));
         c.subscribe(&first, "orders", QoS::ExactlyOnce);
         c.expect_payloads(&first, &["retained"])?;
@@ -52,6 +58,7 @@ fn a_session_that_resumes_on_another_node_receives_its_queued_messages_and_wills
         c.until("the connection closes", |_| first.is_closed());
         c.publish(&publisher, "orders", "queued", QoS::ExactlyOnce);
         publisher.abort();
+
         let second = c.connect(1, Connect::persistent("s"));
         ensure(second.session_present(), "the session is lost")?;
         c.expect_payloads(&second, &["queued", "will"])
@@ -63,13 +70,16 @@ fn inbox_messages_do_not_overtake_a_qos_0_will_that_waits_for_retained_messages(
     passes(Setup::default(), |c| {
         let device = Connect::clean("d").will("status/d", "offline", QoS::AtMostOnce);
         c.connect(5, device.clone());
+
         let subscriber = c.connect(4, Connect::persistent("s"));
         let retained_reads = c.hold(Calls::of(Kind::RetainedRead).from(4));
         c.subscribe(&subscriber, "status/+", QoS::AtLeastOnce);
+
         let successor = c.connect(5, device);
         c.publish(&successor, "status/d", "online", QoS::AtLeastOnce);
         c.run(100);
         assert!(c.matched(retained_reads) > 0);
+
         c.release(retained_reads);
         c.expect_payloads(&subscriber, &["offline", "online"])
     });

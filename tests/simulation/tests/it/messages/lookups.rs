@@ -46,6 +46,7 @@ fn a_client_that_moves_after_a_lookup_gets_what_follows_its_suback() {
         let outdated = c.hold(lookups().replies());
         publisher.publish(TOPIC, "before", QoS::AtLeastOnce);
         c.until("the location is read", |c| c.matched(outdated) > 0);
+
         let moved = device_on(c, 3);
         c.release(outdated);
         c.run(20);
@@ -59,13 +60,16 @@ fn a_node_that_missed_a_takeover_long_ago_still_finds_the_client() {
     catches(Mutant::OldConnectionTrusted, Setup::default(), |c| {
         let publisher = start_fleet(c);
         let revoked = c.connect(PUBLISHER_NODE, Connect::clean("sensor"));
+
         c.lose(Calls::of(Kind::ReadFeed).from(PUBLISHER_NODE).replies());
         c.lose(Calls::of(Kind::Status).from(PUBLISHER_NODE));
         c.lose(Calls::of(Kind::ClaimEnded).to(PUBLISHER_NODE));
         c.connect(3, Connect::clean("sensor")).disconnect();
         c.run(31_000);
+
         let device = device_on(c, 4);
         assert!(!revoked.is_closed(), "the former owner learned of the takeover");
+
         c.publish(&publisher, TOPIC, "after", QoS::AtLeastOnce);
         c.expect_payloads(&device, &["after"])
     });
@@ -78,6 +82,7 @@ fn a_subscription_that_races_a_retained_publish_gets_the_message() {
         let commit = c.hold(Calls::of(Kind::RetainedPropose).from(PUBLISHER_NODE));
         publisher.publish_retained(TOPIC, "state", QoS::AtLeastOnce);
         c.until("the message is proposed", |c| c.matched(commit) > 0);
+
         let device = device_on(c, 4);
         c.run(100);
         c.release(commit);
@@ -92,6 +97,7 @@ fn a_will_follows_the_messages_that_wait_for_a_lookup() {
         let device = device_on(c, 4);
         let publisher = c.connect(PUBLISHER_NODE, Connect::clean("fragile").will(TOPIC, "will", QoS::AtMostOnce));
         let slow = c.hold(lookups().replies());
+
         publisher.publish(TOPIC, "last", QoS::AtMostOnce);
         publisher.abort();
         c.run(200);
@@ -106,6 +112,7 @@ fn a_publishers_next_connection_does_not_overtake_messages_that_wait_for_a_looku
         let publisher = start_fleet(c);
         let device = device_on(c, 4);
         let slow = c.hold(lookups().replies());
+
         publisher.publish(TOPIC, "old", QoS::AtMostOnce);
         publisher.disconnect();
         c.run(20);
@@ -122,8 +129,10 @@ fn a_message_without_a_lookup_follows_its_publishers_earlier_messages() {
         let publisher = start_fleet(c);
         let device = device_on(c, 4);
         c.subscribe(&device, "all", QoS::AtLeastOnce);
+
         let other = c.connect(PUBLISHER_NODE, Connect::clean("other"));
         let slow = c.hold(lookups().replies());
+
         publisher.publish(TOPIC, "first", QoS::ExactlyOnce);
         publisher.publish("all", "second", QoS::ExactlyOnce);
         c.publish(&other, "all", "unrelated", QoS::AtLeastOnce);
@@ -139,12 +148,14 @@ fn slow_lookups_are_batched_and_send_nothing_to_other_nodes() {
         let device = device_on(c, 4);
         let reads = c.count(lookups().containing("sensor"));
         let misdirected = c.count(messages_to(3));
+
         let slow = c.hold(lookups().replies());
         let payloads: Vec<String> = (0..100).map(|number| number.to_string()).collect();
         for payload in &payloads {
             publisher.publish(TOPIC, payload, QoS::AtMostOnce);
             c.run(1);
         }
+
         c.release(slow);
         c.expect_payloads(&device, &payloads.iter().map(String::as_str).collect::<Vec<_>>())?;
         ensure(c.matched(reads) <= 3, "the lookups were not batched")?;
@@ -156,6 +167,7 @@ fn slow_lookups_are_batched_and_send_nothing_to_other_nodes() {
 fn a_source_continues_during_lookups_until_16_mib_wait() {
     passes(Setup::default(), |c| {
         start_fleet(c);
+
         let accepted = c.call(PUBLISHER_NODE, |member| async move {
             let id = ClientId::new("$source/in").unwrap();
             let source = SourceIdentity::new(id, Account::new("source", Role::Client), "kafka".into());
@@ -163,6 +175,7 @@ fn a_source_continues_during_lookups_until_16_mib_wait() {
             let published = (0..100).map(|_| member.broker.publisher.publish_from_source(&source, &large, None));
             published.take_while(|progress| matches!(progress, PublishProgress::Pending(_))).count()
         });
+
         ensure(accepted == 16, format!("{accepted} messages were accepted before backpressure"))
     });
 }
@@ -174,10 +187,12 @@ fn messages_go_to_every_announcer_while_lookups_fail() {
         let device = device_on(c, 4);
         let outage = c.lose(lookups());
         c.publish(&publisher, TOPIC, "first", QoS::AtLeastOnce);
+
         let second = publisher.publish(TOPIC, "second", QoS::AtLeastOnce);
         c.within(100, "a later message does not wait for the deadline again", |_| second.is_acked())?;
         c.release(outage);
         c.run(1_000);
+
         let misdirected = c.count(messages_to(3));
         c.publish(&publisher, TOPIC, "third", QoS::AtLeastOnce);
         c.expect_payloads(&device, &["first", "second", "third"])?;
@@ -199,15 +214,19 @@ fn mqtt_and_http_publishers_learn_whether_the_client_is_there() {
                     source: Ipv4Addr::LOCALHOST.into(),
                     message_id: MessageId::new(1, 2, 3),
                 };
+
                 let message = message(topic, b"http".to_vec(), qos);
                 let response = c.call(PUBLISHER_NODE, |member| member.broker.data_plane.clone().publish(from, message));
                 ensure(response == Ok(PublishAccepted { matched }), format!("{topic}: {response:?}"))?;
             }
+
             let ack = publisher.publish(topic, "mqtt", QoS::AtLeastOnce);
             c.until("PUBACK", |_| ack.is_acked());
+
             let expected = if matched { 0 } else { NO_MATCHING_SUBSCRIBERS };
             ensure(ack.code() == Some(expected), format!("{topic}: {:?}", ack.code()))?;
         }
+
         let own_lookups = c.count(Calls::of(Kind::PresenceRead).from(4).containing("sensor"));
         c.publish(&device, TOPIC, "own", QoS::AtLeastOnce);
         ensure(c.matched(own_lookups) == 0, "a local client was looked up")?;
@@ -223,9 +242,11 @@ fn a_persistent_publisher_that_leaves_during_a_lookup_loses_no_qos_2_message() {
         let device = device_on(c, 4);
         let [orderly, lost] = ["orderly", "lost"].map(|id| c.connect(PUBLISHER_NODE, Connect::persistent(id)));
         let rule = c.hold(lookups().replies());
+
         for publisher in [&orderly, &lost] {
             publisher.publish(TOPIC, "sent", QoS::ExactlyOnce);
         }
+
         c.run(20);
         orderly.disconnect();
         lost.abort();

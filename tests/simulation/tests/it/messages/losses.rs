@@ -73,6 +73,7 @@ impl Run<'_> {
         let stream = &mut self.streams[at];
         let mut connect = Connect::persistent(&stream.id);
         connect.0.clean_start = clean_start;
+
         let client = self.cluster.connect(self.chance.one_of(&NODES), connect);
         if clean_start {
             let filters = vec![RequestedSubscription {
@@ -83,11 +84,13 @@ impl Run<'_> {
                 // A retained copy would enter the balance a second time.
                 retain_handling: RetainHandling::Never,
             }];
+
             let ack = client.request(|packet_id| {
                 Packet::Subscribe(Subscribe { packet_id, subscription_id: None, user: Vec::new(), filters })
             });
             self.cluster.until("SUBACK", |_| ack.is_acked());
         }
+
         stream.subscriber = Some(client);
     }
 
@@ -101,6 +104,7 @@ impl Run<'_> {
     fn publish(&mut self, at: usize) {
         let mut connect = Connect::clean(&self.streams[at].publisher());
         connect.0.protocol = self.chance.one_of(&[Protocol::V311, Protocol::V5]);
+
         let publisher = self.cluster.connect(self.chance.one_of(&NODES), connect);
         for number in 0..self.chance.between(2, 8) {
             let stream = &mut self.streams[at];
@@ -116,11 +120,13 @@ impl Run<'_> {
                 },
             });
             self.cluster.until("the response to a publish", |_| ack.code().is_some());
+
             // The report of a suspension covers all of its messages.
             if ack.is_acked() && self.denied != Some(stream.filter()) {
                 stream.missing.insert(payload);
             }
         }
+
         self.disconnect(&publisher);
     }
 
@@ -128,6 +134,7 @@ impl Run<'_> {
         if denied == self.denied {
             return;
         }
+
         NODES.into_iter().for_each(|node| self.cluster.deny(node, denied.as_deref()));
         for stream in &mut self.streams {
             let id = ClientId::new(&stream.id).unwrap();
@@ -137,6 +144,7 @@ impl Run<'_> {
                 inspect(c, |state| state.suspended_filters(&id).is_empty()) == Some(!is_denied)
             });
         }
+
         // The routes follow in the background.
         self.cluster.run(300);
         self.denied = denied;
@@ -144,8 +152,10 @@ impl Run<'_> {
 
     fn restart(&mut self) {
         self.deny(None);
+
         // An expiry in flight during a leader change is not counted.
         self.cluster.run(EXPIRY_MS);
+
         let node =
             if self.chance.percent(70) { self.cluster.inbox_leader(GROUP.0) } else { self.chance.one_of(&NODES) };
         self.cluster.restart_with_skew(
@@ -154,6 +164,7 @@ impl Run<'_> {
             self.chance.between(995_000, 1_005_000),
         );
         self.watch(node);
+
         for at in 0..self.streams.len() {
             if self.streams[at].subscriber.as_ref().is_some_and(Client::is_closed) {
                 self.connect(at, false);
@@ -207,6 +218,7 @@ impl Run<'_> {
                 stream.missing.remove(&message.payload);
             }
         }
+
         let visible = NODES.map(|node| self.cluster.member(node).broker.admin.suspensions());
         for stream in &self.streams {
             let id = &stream.id;
@@ -216,6 +228,7 @@ impl Run<'_> {
             if missing != queued + reported || (stream.subscriber.is_some() && queued > 0) {
                 return Err(format!("{id} lacks {missing} messages; {queued} are queued and {reported} reported"));
             }
+
             let has_alarm = visible.iter().flatten().any(|(_, client_id)| client_id.as_str() == id);
             if suspensions != stream.suspensions || has_alarm != (self.denied == Some(stream.filter())) {
                 return Err(format!(
@@ -224,6 +237,7 @@ impl Run<'_> {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -253,6 +267,7 @@ fn run(cluster: &mut Cluster, seed: u64) -> Result<Vec<LossReason>, String> {
     let mut run = Run { cluster, chance: Chance::new(seed, &[]), streams, ledgers: Vec::new(), denied: None };
     NODES.into_iter().for_each(|node| run.watch(node));
     (0..3).for_each(|at| run.connect(at, true));
+
     for step in 0..STEPS {
         let at = run.chance.one_of(&[0, 1, 2]);
         if step % 20 == 8 {
@@ -260,10 +275,12 @@ fn run(cluster: &mut Cluster, seed: u64) -> Result<Vec<LossReason>, String> {
         } else {
             run.disturb(at)
         }
+
         run.settle().map_err(|error| format!("step {step}: {error}"))?;
         run.publish(at);
         run.settle().map_err(|error| format!("after the messages of step {step}: {error}"))?;
     }
+
     Ok(LossReason::ALL
         .into_iter()
         .filter(|reason| run.ledgers.iter().any(|one| one.total(*reason).is_some()))
@@ -274,11 +291,13 @@ fn run(cluster: &mut Cluster, seed: u64) -> Result<Vec<LossReason>, String> {
 #[test]
 fn each_acknowledged_message_is_delivered_queued_or_reported_once() {
     use LossReason as R;
+
     let seeds = std::env::var("ROLLCALL_TEST_LOSS_SEEDS").map_or(3, |text| text.parse().unwrap());
     let seen = RefCell::new(BTreeSet::new());
     for seed in 0..seeds {
         passes(setup(seed), |cluster| run(cluster, seed).map(|reasons| seen.borrow_mut().extend(reasons)));
     }
+
     assert_eq!(
         seen.take(),
         [R::QueueFull, R::PublishDenied, R::SubscriptionSuspended, R::Expired, R::SessionDeleted].into()

@@ -41,7 +41,9 @@ fn a_suback_waits_for_the_latest_announcement_of_its_pattern() {
                 client.disconnect();
             }
         }
+
         c.run(PROMPT_MS);
+
         let first = c.connect(5, Connect::clean("d0"));
         let device = c.connect(5, Connect::clean("d1"));
         let fault = c.hold(Calls::of(Kind::Stream).from(5).to(4));
@@ -57,8 +59,10 @@ fn a_suback_after_two_quick_takeovers_waits_for_the_first_owner() {
         c.fold(5, PATTERN);
         let publisher = c.connect(4, Connect::clean("p"));
         c.connect(4, Connect::clean("d1"));
+
         let faults = [c.hold(Calls::of(Kind::ReadFeed).from(4).replies()), c.lose(Calls::of(Kind::ClaimEnded).to(4))];
         c.connect(3, Connect::clean("d1"));
+
         let device = c.connect(5, Connect::clean("d1"));
         publish_after(c, &device.subscribe(FILTER, QOS), &faults, &publisher, &device)
     });
@@ -68,6 +72,7 @@ fn a_suback_after_two_quick_takeovers_waits_for_the_first_owner() {
 fn publish_around_snapshot(c: &mut Cluster, node: u64, start: fn(&mut Cluster, u64), device: &Client) -> Check {
     let snapshot = c.hold(Calls::of(Kind::Stream).from(5).to(node));
     start(c, node);
+
     let publisher = c.connect(node, Connect::clean("p"));
     c.publish(&publisher, TOPIC, "before the snapshot", QOS);
     c.release(snapshot);
@@ -102,10 +107,12 @@ fn a_device_whose_node_died_subscribes_elsewhere_once_that_node_is_fenced() {
     catches(Mutant::FencedOwnerAwaited, short_leases(), |c: &mut Cluster| {
         c.fold(4, PATTERN);
         c.fold(5, PATTERN);
+
         let publisher = c.connect(1, Connect::clean("p"));
         let old = c.connect(4, Connect::clean("d1"));
         c.subscribe(&old, FILTER, QOS);
         c.kill(4);
+
         let device = c.begin_connect(5, Connect::clean("d1"));
         let suback = device.subscribe(FILTER, QOS);
         c.wait_until_fenced(4);
@@ -119,11 +126,13 @@ fn a_device_whose_node_died_subscribes_elsewhere_once_that_node_is_fenced() {
 fn a_frozen_bystander_delays_only_the_suback_of_a_new_route() {
     passes(Setup::default(), |c: &mut Cluster| {
         c.fold(5, PATTERN);
+
         let publisher = c.connect(1, Connect::clean("p"));
         let other = c.connect(5, Connect::persistent("other"));
         c.subscribe(&other, "all/time", QoS::AtMostOnce);
         c.subscribe(&other, "all/firmware", QOS);
         c.freeze(4);
+
         let unrelated = c.connect(5, Connect::clean("backend")).subscribe("reports/#", QOS);
         let device = c.connect(5, Connect::clean("d1"));
         let persistent = c.connect(5, Connect::persistent("d2"));
@@ -132,10 +141,13 @@ fn a_frozen_bystander_delays_only_the_suback_of_a_new_route() {
             persistent.subscribe("all/time", QoS::AtMostOnce),
             persistent.subscribe("all/firmware", QOS),
         ];
+
         c.within(PROMPT_MS, "the SUBACKs", |_| subacks.iter().all(Ack::is_acked))?;
         assert!(!unrelated.is_acked());
+
         c.publish(&publisher, TOPIC, "m", QOS);
         c.expect_payloads(&device, &["m"])?;
+
         let unsuback = device.unsubscribe(FILTER);
         c.within(PROMPT_MS, "the UNSUBACK", |_| unsuback.is_acked())
     });

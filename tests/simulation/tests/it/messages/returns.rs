@@ -29,6 +29,7 @@ fn a_return_queries_no_status_commits_no_subscription_and_reads_the_retained_sto
         let car = c.connect(4, Connect::persistent("car"));
         c.subscribe(&car, TOPIC, AtLeastOnce);
         c.run(500);
+
         let counts = rules.map(|rule| c.matched(rule));
         ensure(counts == [0, 0, 1], format!("status queries, proposals and reads: {counts:?}"))?;
         c.publish(&backend, TOPIC, "queued", AtLeastOnce);
@@ -47,11 +48,14 @@ fn a_repeated_subscribe_gets_its_retained_message_even_if_the_connection_ends_af
             backend.publish_retained(TOPIC, "value", AtLeastOnce);
             c.expect_payloads(&car, &["value"])?;
             car.limit_acknowledgements(0);
+
             if !is_readable {
                 c.lose(Calls::of(Kind::RetainedRead).from(4));
             }
+
             c.subscribe(&car, TOPIC, AtLeastOnce);
             disconnect(c, &car);
+
             let car = c.connect(5, Connect::persistent("car"));
             c.expect_payloads(&car, &["value"])
         });
@@ -66,9 +70,12 @@ fn a_repeated_subscribe_waits_for_the_route_of_one_that_was_never_acknowledged()
         let first = c.connect(4, Connect::persistent("car"));
         first.subscribe(TOPIC, AtLeastOnce);
         c.run(300);
+
         let car = c.connect(4, Connect::persistent("car"));
+
         // The copy of retained messages that the first SUBSCRIBE began must end, or the second one is committed.
         c.run(300);
+
         let suback = car.subscribe(TOPIC, AtLeastOnce);
         c.run(300);
         ensure(suback.code().is_none(), "the SUBACK did not wait for the publisher's node")?;
@@ -89,8 +96,10 @@ fn without_pattern_routes_a_suback_does_not_wait_for_the_routes_of_other_clients
         let car = c.connect(4, Connect::persistent("car"));
         let other = c.connect(4, Connect::clean("other"));
         c.freeze(5);
+
         let unrelated = other.subscribe("unrelated", AtLeastOnce);
         c.run(50);
+
         let suback = car.subscribe(TOPIC, AtLeastOnce);
         c.within(150, "the SUBACK", |_| suback.is_acked())?;
         ensure(unrelated.code().is_none(), "a new route did not wait for the frozen node")

@@ -24,17 +24,21 @@ fn transfer_leadership(c: &mut Cluster, to: u64) {
 fn a_leader_without_the_routes_of_a_members_node_still_sends_it_the_will() {
     passes(Setup::default(), |c: &mut Cluster| {
         let member = join_share(c);
+
         // The leader knows this share, so the other replicas leave the will to it.
         let other = c.connect(5, Connect::clean("other"));
         c.subscribe(&other, "$share/other/status", QoS::AtLeastOnce);
+
         let device = c.connect(5, Connect::clean("plug").will("status", "offline", QoS::AtLeastOnce));
         let restarted = c.leader(0) % 3 + 1;
         c.hold(Calls::of(Kind::Stream).from(4).to(restarted));
         c.kill(restarted);
         c.restart(restarted);
+
         c.until("the restart", |c| c.is_ready(restarted));
         transfer_leadership(c, restarted);
         assert_eq!(c.leader(0), restarted);
+
         device.abort();
         c.expect_payloads(&member, &["offline"])?;
         c.expect_payloads(&other, &["offline"])
@@ -48,13 +52,16 @@ fn a_new_leader_does_not_repeat_a_qos_0_will() {
         let leader = c.leader(0);
         let device = c.connect(5, Connect::clean("plug").will("status", "offline", QoS::AtMostOnce));
         c.run(500);
+
         // The followers store the entry, but do not learn that it is committed.
         let replies = c.hold(Calls::of(Kind::RaftAppend).from(leader).replies());
         device.abort();
         c.run(30);
+
         for node in 1..=3 {
             c.lose(Calls::any().from(leader).to(node));
         }
+
         c.release(replies);
         c.until("the will", |_| !member.payloads().is_empty());
         c.kill(leader);

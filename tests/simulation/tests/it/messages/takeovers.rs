@@ -18,6 +18,7 @@ fn a_reconnect_that_overtakes_the_release_after_disconnect_fires_no_will() {
             let device = device_on(c, leader);
             let old = c.connect(follower, with_will("car"));
             let release = c.hold(Calls::of(Kind::Propose).from(follower));
+
             old.disconnect();
             c.until("the release is proposed", |c| c.matched(release) > 0);
             c.begin_connect(leader, Connect::clean("car")).publish(TOPIC, "new", AtMostOnce);
@@ -37,12 +38,14 @@ fn a_takeover_does_not_overtake_messages_that_wait_for_a_lookup() {
         c.hold(lookups().replies());
         c.hold(Calls::of(Kind::ClaimEnded).to(PUBLISHER_NODE));
         c.hold(Calls::of(Kind::ReadFeed).from(PUBLISHER_NODE).replies());
+
         for (old, id) in [(without_will, "backend"), (car, "car")] {
             old.publish(TOPIC, "old", AtMostOnce);
             c.run(20);
             c.connect(4, Connect::clean(id)).publish(TOPIC, "new", AtMostOnce);
             c.run(20);
         }
+
         c.expect_payloads(&device, &["old", "new", "old", "will", "new"])
     });
 }
@@ -68,6 +71,7 @@ fn a_takeover_waits_for_an_owner_that_replies_slowly() {
         let reply = c.hold(Calls::of(Kind::SessionHandover).from(4).to(5).replies());
         old.disconnect();
         c.until("the release is proposed", |c| c.matched(release) > 0);
+
         let new = c.begin_connect(4, Connect::clean("car"));
         new.publish(TOPIC, "new", AtMostOnce);
         c.until("the owner replies", |c| c.matched(reply) > 0);
@@ -75,6 +79,7 @@ fn a_takeover_waits_for_an_owner_that_replies_slowly() {
         ensure(!new.has_connack(), "the claim did not wait")?;
         c.release(reply);
         c.release(release);
+
         c.expect_payloads(&device, &["new"])
     });
 }
@@ -85,8 +90,10 @@ fn a_frozen_owner_delays_only_the_first_takeover_and_only_briefly() {
         let device = device_on(c, 4);
         let _old = ["first", "second"].map(|id| c.connect(5, with_will(id)));
         c.freeze(5);
+
         let first = c.begin_connect(4, Connect::clean("first"));
         c.within(1_150, "the first CONNACK", |_| first.has_connack())?;
+
         let claims = c.count(Calls::of(Kind::Propose).from(4).containing("second"));
         let second = c.begin_connect(4, Connect::clean("second"));
         c.within(150, "the second CONNACK", |_| second.has_connack())?;

@@ -20,6 +20,7 @@ fn matches_over_http(c: &mut Cluster, qos: QoS) -> bool {
         source: Ipv4Addr::LOCALHOST.into(),
         message_id: MessageId::new(1, 2, 3),
     };
+
     let properties = MessageProperties::default();
     let message = Message { topic: TOPIC.to_owned(), payload: b"http".to_vec(), qos, retain: false, properties };
     c.call(PUBLISHER_NODE, |member| member.broker.data_plane.clone().publish(from, message)).unwrap().matched
@@ -31,9 +32,11 @@ fn assert_matched(c: &mut Cluster, publisher: &Client, matched: bool) {
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
         assert_eq!(matches_over_http(c, qos), matched, "HTTP at {qos:?}");
     }
+
     let ack = publisher.publish(TOPIC, "mqtt", QoS::AtLeastOnce);
     c.until("PUBACK", |_| ack.is_acked());
     assert_eq!(ack.code(), Some(if matched { 0 } else { 0x10 }));
+
     let id = ClientId::new("backend").unwrap();
     let activity =
         c.call(PUBLISHER_NODE, |member| async move { ClientAdmin::new(&member.broker).client_activity(&id).await });
@@ -46,12 +49,15 @@ fn a_clean_session_matches_only_while_it_is_subscribed() {
         let publisher = start_fleet(c);
         let device = c.connect(4, Connect::clean("sensor"));
         assert_matched(c, &publisher, false);
+
         c.subscribe(&device, FILTER, QoS::AtLeastOnce);
         assert_matched(c, &publisher, true);
+
         make_busy(c, &publisher);
         device.disconnect();
         c.until("the connection closes", |_| device.is_closed());
         assert_matched(c, &publisher, false);
+
         Ok(())
     });
 }
@@ -63,10 +69,12 @@ fn a_persistent_session_matches_only_once_it_is_subscribed() {
         let publisher = start_fleet(c);
         let device = c.connect(4, Connect::persistent("sensor"));
         assert_matched(c, &publisher, false);
+
         for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
             c.subscribe(&device, FILTER, qos);
             assert_matched(c, &publisher, true);
         }
+
         device.disconnect();
         c.until("the connection closes", |_| device.is_closed());
         ensure(matches_over_http(c, QoS::AtLeastOnce), "a queued message was reported as unmatched")
@@ -77,6 +85,7 @@ fn a_persistent_session_matches_only_once_it_is_subscribed() {
 fn another_subscriber_matches_although_the_named_client_does_not() {
     passes(Setup::default(), |c| {
         announce_pattern(c);
+
         let publisher = start_fleet(c);
         let _device = c.connect(4, Connect::persistent("sensor"));
         for node in [3, PUBLISHER_NODE] {
@@ -84,6 +93,7 @@ fn another_subscriber_matches_although_the_named_client_does_not() {
             c.subscribe(&monitor, "devices/#", QoS::AtLeastOnce);
             assert_matched(c, &publisher, true);
         }
+
         Ok(())
     });
 }

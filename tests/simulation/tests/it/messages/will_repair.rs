@@ -12,11 +12,13 @@ fn a_qos_0_will_is_retained_although_the_node_of_its_takeover_fails() {
         c.until("the PUBACK", |_| online.is_acked());
         c.run(2000);
         c.hold(Calls::of(Kind::ReadFeed).from(5).replies());
+
         c.begin_connect(5, Connect::clean("plug"));
         c.run(100);
         c.kill(5);
         c.wait_until_fenced(5);
         c.run(2000);
+
         let watcher = c.connect(4, Connect::clean("watcher"));
         c.subscribe(&watcher, "status", QoS::AtLeastOnce);
         c.expect_payloads(&watcher, &["offline"])

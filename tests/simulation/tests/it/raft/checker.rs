@@ -80,26 +80,37 @@ fn bad(operation: Operation, reason: &str) {
 fn every_kind_of_incorrect_response_is_detected() {
     // Stale: answered from before the release that was acknowledged before the question.
     bad(read("a", (11, 12), true, 4, Some(1)), "time went back");
+
     // Stale, though it shows the same state.
     bad(read("b", (20, 21), true, 8, Some(2)), "time went back");
+
     // Offline while held.
     bad(read("a", (20, 21), false, 9, Some(1)), "not what the log says");
+
     // Online after the release.
     bad(read("a", (9, 13), true, 6, Some(1)), "not what the log says");
+
     // The right state under a wrong epoch.
     bad(read("a", (20, 21), true, 9, Some(1)), "not what the log says");
+
     // Never seen, though on record.
     bad(read("b", (20, 21), false, 9, None), "not what the log says");
+
     // From the future, before it was so.
     bad(read("a", (9, 11), true, 6, Some(3)), "not what the log says");
+
     // An acknowledged claim that no log has.
     bad(claimed(1, "a", (20, 21), 4), "an acknowledged claim is lost");
+
     // One that is recorded for another client.
     bad(claimed(2, "a", (20, 21), 2), "an acknowledged claim is lost");
+
     // One that is recorded for another node.
     bad(claimed(1, "b", (3, 6), 2), "recorded for node 2");
+
     // A claim placed before what ended before it began.
     bad(claimed(2, "b", (11, 12), 2), "time went back");
+
     // An acknowledged release that changed nothing.
     bad(released(2, "b", (20, 21), 2), "an acknowledged release is lost");
 }

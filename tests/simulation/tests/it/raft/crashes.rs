@@ -20,12 +20,14 @@ fn a_follower_comes_back_and_catches_up() {
     for _ in 0..3 {
         let leader = world.elected(0, &[]);
         let follower = world.others(leader)[0];
+
         world.run(500);
         world.crash(follower);
         world.run(1500);
         world.start(follower);
         world.run(1000);
     }
+
     busy(&world.conclude(), 20, 60);
 }
 
@@ -37,14 +39,18 @@ fn a_leader_comes_back_as_a_follower_and_no_claim_is_lost() {
         let leader = world.elected(0, &[]);
         world.run(500);
         world.crash(leader);
+
         let took = world.elapsed();
         let new = world.elected(0, &[leader]);
         world.answered(new, "device-0");
+
         let took = world.elapsed() - took;
         assert!(took < 3000, "the others answered after {took} ms");
+
         world.start(leader);
         world.run(1000);
     }
+
     busy(&world.conclude(), 20, 60);
 }
 
@@ -60,6 +66,7 @@ fn acknowledged_claims_survive_power_loss_on_all_nodes() {
             (1..=3).for_each(|node| world.start(node));
             world.run(2000);
         }
+
         busy(&world.conclude(), 10, 30);
     }
 }
@@ -70,20 +77,24 @@ fn a_starting_node_never_serves_stale_reads() {
     let mut world = World::new(&Setting { snapshot_every: 60, ..Setting::three(17) });
     world.load(true);
     world.run(3000);
+
     let mut answered = 0;
     for node in [1, 2, 3, 1] {
         world.crash(node);
         world.run(300);
         world.start(node);
+
         let mut asked = Vec::new();
         for number in 0..400 {
             world.step();
             asked.push(world.status(node, &format!("device-{}", number % 6)));
         }
+
         world.run(1500);
         answered += asked.iter().filter(|pending| matches!(pending.ready(), Some(Ok(_)))).count();
     }
     assert!(answered > 100, "{answered} answers");
+
     world.conclude();
 }
 
@@ -107,10 +118,12 @@ fn a_leader_that_lost_sent_entries_does_not_keep_leading_in_that_term() {
         let leader = world.elected(0, &[]);
         let other = world.others(leader)[0];
         world.disk(leader, Faults { sync_min_us: 400_000, sync_max_us: 500_000, ..Faults::default() });
+
         // Two followers are a quorum.
         for number in 0..5 {
             world.claimed(other, &format!("early-{number}"));
         }
+
         world.crash(leader);
         world.disk(leader, Faults::default());
         world.start(leader);
@@ -125,11 +138,13 @@ fn a_leader_transfers_leadership_before_a_graceful_stop() {
         let mut world = World::new(&Setting::three(seed));
         world.load(true);
         world.run(500);
+
         let old = world.elected(0, &[]);
         let handed = world.on(old, |replication| async move { replication.resign_leadership().await });
         world.wait("the hand-over", &handed);
         world.crash(old);
         assert!(world.leader(0).is_some(), "seed {seed}");
+
         world.start(old);
         world.conclude();
     }

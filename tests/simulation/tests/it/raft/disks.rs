@@ -12,19 +12,24 @@ fn a_node_whose_disk_fails_stops_serving_and_the_others_go_on() {
         let mut world = World::new(&Setting::three(seed));
         let leader = world.elected(0, &[]);
         let broken = if leads { leader } else { world.others(leader)[0] };
+
         world.load(true);
         world.run(500);
         world.disk(broken, Faults { syncs_fail: true, ..Faults::default() });
         world.run(3000);
+
         let new = world.elected(0, &[broken]);
         world.claimed(new, "after");
         assert!(world.answered(new, "after").online);
+
         let failure = world.replication(broken).unwrap().groups().handles().iter().find_map(|handle| handle.failure());
         assert!(failure.is_some(), "the node says what is wrong");
         assert!(!world.replication(broken).unwrap().groups().handles().iter().any(|handle| handle.is_leader()));
+
         let asked = world.status(broken, "after");
         let answer = world.wait("a refusal", &asked);
         assert!(matches!(answer, Err(StatusError::NoQuorum)), "{answer:?}");
+
         world.conclude();
     }
 }
@@ -36,19 +41,25 @@ fn a_node_whose_disk_hangs_leads_nothing_and_answers_nothing_until_the_write_end
         let leader = world.elected(0, &[]);
         let hung = if leads { leader } else { world.others(leader)[0] };
         let fault = |world: &World| world.replication(hung).unwrap().groups().write_fault();
+
         world.load(true);
         world.disk(hung, Faults { sync_min_us: 15_000_000, sync_max_us: 15_000_000, ..Faults::default() });
         world.run(4500);
         assert_eq!(fault(&world), None, "it may only be slow");
+
         world.until("the hang is noticed", 1500, |world| matches!(fault(world), Some(WriteFault::Stalled(_))));
         assert!(!world.replication(hung).unwrap().groups().handles().iter().any(|handle| handle.is_leader()));
+
         let new = world.elected(0, &[hung]);
         world.claimed(new, "after");
+
         let asked = world.status(hung, "after");
         assert!(matches!(world.wait("a refusal", &asked), Err(StatusError::NoQuorum)));
+
         world.disk(hung, Faults::default());
         world.until("the write ends", 15_000, |world| fault(world).is_none());
         assert!(world.answered(hung, "after").online);
+
         world.conclude();
     }
 }
@@ -65,6 +76,7 @@ fn slow_syncs_delay_and_do_not_harm() {
         world.disk(slow, Faults::default());
         world.run(500);
     }
+
     world.conclude();
 }
 
@@ -83,20 +95,26 @@ fn brief_disk_stalls_block_queries_but_not_lease_renewals() {
                 *given |= matches!(answer, ReadPointResult::Point { .. });
             }
         }
+
         given
     }
+
     let mut world = World::new(&Setting::three(64));
     let leader = world.elected(0, &[]);
     let hangs = Faults { sync_min_us: 4_000_000, sync_max_us: 4_000_000, ..Faults::default() };
     (1..=3).for_each(|node| world.disk(node, hangs));
+
     let claim = world.claim(leader, "waits for the disks");
     world.run(200);
     assert_eq!(given(&mut world), [true, true], "nothing has waited for long");
+
     world.run(1200);
     assert_eq!(given(&mut world), [true, false]);
+
     (1..=3).for_each(|node| world.disk(node, Faults::default()));
     let _ = world.wait("the claim", &claim);
     assert!(world.answered(leader, "waits for the disks").online);
+
     world.conclude();
 }
 
@@ -107,13 +125,16 @@ fn found_out(seed: u64, faults: Faults) -> bool {
         let mut chance = world.chance();
         (1..=3).for_each(|node| world.disk(node, faults));
         world.load(true);
+
         for _ in 0..6 {
             world.run(chance.between(50, 700));
             (1..=3).for_each(|node| world.crash(node));
             (1..=3).for_each(|node| world.start(node));
         }
+
         !world.verdict().is_empty()
     };
+
     catch_unwind(AssertUnwindSafe(run)).unwrap_or(true)
 }
 

@@ -24,6 +24,7 @@ fn number(variable: &str) -> Option<u64> {
 /// One fault, or the end of some.
 fn fault(world: &mut World, chance: &mut Chance, nodes: u64) {
     let cut = chance.one_of(&[Cut::Drops, Cut::Holds]);
+
     // The leader is hit more often than its share: there the most can go wrong.
     let leader = world.leader(0).filter(|_| chance.percent(40));
     let node = leader.unwrap_or_else(|| chance.between(1, nodes));
@@ -80,13 +81,16 @@ fn run(seed: u64) -> (u64, u64, u64) {
         Setting { nodes, holders: nodes, replicas, partitions, snapshot_every: 20 + seed % 60, ..Setting::three(seed) };
     let mut world = World::new(&setting);
     let mut chance = world.chance();
+
     world.load(true);
     for _ in 0..FAULTS {
         world.run(chance.between(20, 1200));
         fault(&mut world, &mut chance, nodes);
     }
+
     let found = world.verdict();
     assert!(found.is_empty(), "seed {seed}: {} contradictions, the first: {}", found.len(), found[0]);
+
     let operations = world.operations();
     let count = |wanted: fn(&Outcome) -> bool| operations.iter().filter(|o| wanted(&o.outcome)).count() as u64;
     let claims = count(|outcome| matches!(outcome, Outcome::Claimed(_)));
@@ -102,6 +106,7 @@ fn random_faults_leave_a_valid_history_and_the_cluster_recovers() {
             (first, number("ROLLCALL_SIMULATION_SEEDS").unwrap_or(SEEDS))
         }
     };
+
     let end = first + seeds;
     let next = AtomicU64::new(first);
     let sums = Mutex::new((0, 0, 0));
@@ -112,6 +117,7 @@ fn random_faults_leave_a_valid_history_and_the_cluster_recovers() {
             if seed >= end {
                 return;
             }
+
             match catch_unwind(AssertUnwindSafe(|| run(seed))) {
                 Ok((claims, answers, elections)) => {
                     let mut sums = sums.lock().unwrap();
@@ -122,14 +128,18 @@ fn random_faults_leave_a_valid_history_and_the_cluster_recovers() {
             }
         }
     };
+
     std::thread::scope(|scope| {
         let workers = std::thread::available_parallelism().map_or(1, usize::from);
         (0..workers).for_each(|_| drop(scope.spawn(work)));
     });
+
     let (claims, answers, elections) = sums.into_inner().unwrap();
     println!("{seeds} seeds: {claims} claims, {answers} answers, {elections} elections");
+
     let failed = failed.into_inner().unwrap();
     assert!(failed.is_empty(), "run these again with ROLLCALL_SIMULATION_SEED: {failed:?}");
+
     let seeds = end - first;
     assert!(claims >= seeds * 5 && answers >= seeds * 20, "too little was done for the run to say anything");
 }

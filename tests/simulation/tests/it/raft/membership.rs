@@ -34,9 +34,11 @@ fn taught(world: &mut World, leader: u64, leaves: u64) -> BTreeSet<NodeId> {
     world.until("the new replica is open", WITHIN, |world| {
         world.replication(4).unwrap().groups().replica_of(PARTITION).is_some()
     });
+
     let group = handle(world, leader);
     let added = world.on(leader, |_| async move { group.add_learner(NodeId(4)).await });
     assert_eq!(world.wait("a learner", &added), Ok(()));
+
     let group = handle(world, leader);
     world.until("the learner has caught up", WITHIN, |_| group.lag_of(NodeId(4)).is_some_and(|lag| lag < 3));
     voters
@@ -69,17 +71,22 @@ fn replacing_the_replica_of_the_leader_causes_no_outage() {
         let voters = taught(&mut world, leader, leader);
         let voted = vote(&world, leader, &voters);
         assert_eq!(world.wait("the new voters", &voted), Ok(()));
+
         let new = world.elected(0, &[leader]);
         assert!(voters.contains(&NodeId(new)));
+
         confirmed(&mut world, &voters, leader);
         world.run(1000);
+
         // Without a replica the former leader still asks and claims, through others.
         for node in [leader, 4] {
             let answer = world.answered(node, "held");
             assert!(answer.online && answer.epoch == Some(granted.epoch));
         }
+
         world.claimed(leader, "from afar");
         assert!(world.answered(4, "from afar").online);
+
         world.conclude();
     }
 }
@@ -92,11 +99,13 @@ fn a_change_of_voters_that_a_crash_interrupts_is_finished_by_the_next_leader() {
         let leaves = world.others(leader)[0];
         let voters = taught(&mut world, leader, leaves);
         let interrupted = vote(&world, leader, &voters);
+
         world.run(after);
         world.crash(leader);
         drop(interrupted);
         world.run(1500);
         world.start(leader);
+
         let voted = loop {
             let new = world.elected(0, &[]);
             let group = handle(&world, new);
@@ -105,6 +114,7 @@ fn a_change_of_voters_that_a_crash_interrupts_is_finished_by_the_next_leader() {
                 let added = world.on(new, |_| async move { group.add_learner(NodeId(4)).await });
                 let _ = world.wait("a learner", &added);
             }
+
             let pending = vote(&world, new, &voters);
             match world.wait("the new voters", &pending) {
                 Ok(()) => break new,
@@ -112,6 +122,7 @@ fn a_change_of_voters_that_a_crash_interrupts_is_finished_by_the_next_leader() {
             }
         };
         assert_eq!(handle(&world, voted).voter_sets(), vec![voters.clone()], "seed {seed}");
+
         confirmed(&mut world, &voters, leaves);
         world.run(1000);
         world.conclude();

@@ -29,10 +29,13 @@ fn a_leader_that_is_cut_off_answers_nothing_and_the_others_go_on() {
         let old = world.elected(0, &[]);
         world.isolate(old, cut);
         refused(&mut world, old, "kept");
+
         let new = world.elected(0, &[old]);
         world.claimed(new, "new");
+
         let answer = world.answered(new, "kept");
         assert!(answer.online && answer.epoch == Some(granted.epoch));
+
         refused(&mut world, old, "new");
         world.conclude();
     }
@@ -46,14 +49,18 @@ fn an_isolated_follower_fails_reads_in_time_and_never_serves_local_state() {
     let other = world.others(leader)[1];
     let granted = world.claimed(other, "held");
     assert!(world.answered(cut_off, "held").online);
+
     world.isolate(cut_off, Cut::Drops);
     world.released(other, "held", granted.epoch);
+
     for _ in 0..5 {
         refused(&mut world, cut_off, "held");
     }
     assert!(!world.answered(other, "held").online);
+
     world.heal();
     assert!(!world.answered(cut_off, "held").online);
+
     world.conclude();
 }
 
@@ -62,10 +69,12 @@ fn a_leader_that_can_receive_but_not_send_is_replaced() {
     let mut world = World::new(&Setting::three(3));
     world.load(true);
     world.run(500);
+
     let old = world.elected(0, &[]);
     for other in world.others(old) {
         world.cut_one_way(old, other, Cut::Drops);
     }
+
     let new = world.elected(0, &[old]);
     world.claimed(new, "new");
     refused(&mut world, old, "new");
@@ -78,19 +87,24 @@ fn a_leader_with_delayed_or_lost_incoming_packets_serves_no_reads_and_is_replace
         let mut world = World::new(&Setting::three(4));
         world.load(load);
         world.run(500);
+
         let old = world.elected(0, &[]);
         for other in world.others(old) {
             world.cut_one_way(other, old, cut);
         }
+
         let begun = world.elapsed();
         let new = world.elected(0, &[old]);
         assert!(world.elapsed() - begun <= 2_500, "{cut:?}: elected after {} ms", world.elapsed() - begun);
+
         world.claimed(new, "new");
         refused(&mut world, old, "new");
         world.heal();
+
         for node in 1..=3 {
             assert!(world.answered(node, "new").online);
         }
+
         world.conclude();
     }
 }
@@ -99,14 +113,17 @@ fn a_leader_with_delayed_or_lost_incoming_packets_serves_no_reads_and_is_replace
 fn a_leader_survives_a_brief_loss_of_incoming_packets() {
     let mut world = World::new(&Setting::three(10));
     world.claimed(1, "kept");
+
     let leader = world.elected(0, &[]);
     for other in world.others(leader) {
         world.cut_one_way(other, leader, Cut::Drops);
     }
+
     world.run(700);
     world.heal();
     world.run(2000);
     assert_eq!(world.leader(0), Some(leader));
+
     world.claimed(leader, "new");
     world.conclude();
 }
@@ -118,14 +135,17 @@ fn in_a_partial_partition_nodes_that_reach_the_leader_serve_and_no_read_is_wrong
         let leader = world.elected(0, &[]);
         let bridge = world.others(leader)[0];
         let far = world.others(leader)[1];
+
         world.load(true);
         world.cut(leader, far, Cut::Drops);
         world.run(3000);
         world.claimed(bridge, "over the bridge");
         assert!(world.answered(bridge, "over the bridge").online);
+
         let before = answers(&world.operations());
         world.run(2000);
         assert!(answers(&world.operations()) > before, "reads go on");
+
         world.conclude();
     }
 }
@@ -135,6 +155,7 @@ fn the_majority_of_five_nodes_serves_and_the_minority_rejects_requests() {
     let mut world = World::new(&Setting { nodes: 5, holders: 5, replicas: 5, ..Setting::three(9) });
     world.load(true);
     world.run(300);
+
     let leader = world.elected(0, &[]);
     let others = world.others(leader);
     for small in [leader, others[0]] {
@@ -142,12 +163,15 @@ fn the_majority_of_five_nodes_serves_and_the_minority_rejects_requests() {
             world.cut(small, *large, Cut::Drops);
         }
     }
+
     let new = world.elected(0, &[leader, others[0]]);
     world.claimed(new, "large side");
     assert!(world.answered(others[1], "large side").online);
+
     refused(&mut world, leader, "large side");
     refused(&mut world, others[0], "large side");
     world.heal();
     assert!(world.answered(leader, "large side").online);
+
     world.conclude();
 }

@@ -8,20 +8,24 @@ fn run(seed: u64) -> (Vec<String>, (u64, u64)) {
     world.run(2000);
     world.weather(Weather::FOUL);
     world.run(2000);
+
     let leader = world.elected(0, &[]);
     world.isolate(leader, Cut::Holds);
     world.run(2000);
     world.crash(leader % 3 + 1);
     world.run(500);
     world.start(leader % 3 + 1);
+
     let found = world.verdict();
     assert!(found.is_empty(), "{found:#?}");
+
     let trace = world.trace();
     let told = |o: Operation| {
         let ended = o.ended.map(|ended| ended.ms);
         format!("at {} to {ended:?} on node {}: {} {:?}", o.begun.ms, o.node, o.key, o.outcome)
     };
     let mut told: Vec<String> = world.operations().into_iter().map(told).collect();
+
     // Tasks of one node that wake in the same millisecond run in an order that no seed decides.
     told.sort();
     (told, trace)
@@ -37,6 +41,7 @@ fn the_same_seed_produces_identical_packets() {
         assert_eq!(differs, None, "seed {seed}");
         assert_eq!(first.1, second.1, "seed {seed}");
         assert!(first.1.1 > 1000, "{} packets", first.1.1);
+
         traces.push(first.1);
     }
     assert_ne!(traces[0], traces[1], "another seed does other things");

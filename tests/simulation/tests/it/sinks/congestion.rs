@@ -34,8 +34,10 @@ fn start(receivers: usize) -> Group {
             }
             drained_at[receiver] = drained_at[receiver].max(now) + RECORD_TIME;
         }
+
         Delivered
     });
+
     Group::start(target, SEED)
 }
 
@@ -49,10 +51,13 @@ async fn a_backlog_beyond_the_memory_delays_no_other_key_and_keeps_its_receivers
             sleep(4 * TICK).await;
             assert_eq!(group.target.count_of(&OTHER_KEY.to_string()) as u64, round + 1, "{keys} keys");
         }
+
         assert!(group.log.retry_spool().pending_records() > 0);
         assert!(matches!(group.log.spool().health, Health::Failing(reason) if reason.starts_with("receiver")));
+
         group.drain(12 / receivers as u64 - 5).await.unwrap();
         assert_eq!(group.check(), Ok(0));
+
         sleep(TICK).await;
         assert_eq!(group.log.spool().health, Health::Connected);
     }
@@ -64,6 +69,7 @@ async fn keys_keep_their_order_while_they_change_receivers_fail_and_get_new_lead
         let mut group = start(1);
         let mut state = seed;
         let has_failovers = seed % 2 == 0;
+
         group.target.respond_with(move |_| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             match (state >> 33) % 64 {
@@ -72,6 +78,7 @@ async fn keys_keep_their_order_while_they_change_receivers_fail_and_get_new_lead
                 other => Congested((other % 3).to_string()),
             }
         });
+
         for round in 1..=40 {
             (0..30).for_each(|n| group.publish(n % (2 * seed), 10_000));
             sleep(TICK).await;
@@ -79,6 +86,7 @@ async fn keys_keep_their_order_while_they_change_receivers_fail_and_get_new_lead
                 group.change_leader();
             }
         }
+
         group.drain(3_600).await.unwrap();
         assert!(group.check().unwrap() == 0 || has_failovers, "seed {seed}");
     }
@@ -107,6 +115,7 @@ async fn other_topics_pass_a_backlog_of_the_sink_itself_which_is_not_copied() {
     let publisher = Publisher::default();
     group.settings = serde_json::json!({"type": "republish", "topic": "out/${clientid}"});
     group.start_leader((Box::new(publisher.clone()) as Box<dyn Sink>).into());
+
     for round in 1..=6 {
         (0..4_000).for_each(|_| group.publish(round / 4, 200));
         group.publish(OTHER_KEY, 10);
@@ -114,6 +123,7 @@ async fn other_topics_pass_a_backlog_of_the_sink_itself_which_is_not_copied() {
         let other = format!("out/{OTHER_KEY}");
         assert_eq!(publisher.0.lock().iter().filter(|(topic, _)| *topic == other).count() as u64, round);
     }
+
     // With their commits, the 48 full batches and the first small ones take just over 6 s, of which 3 have passed.
     group.drain(4).await.unwrap();
     group.target.script.lock().stored = publisher.0.lock().clone();

@@ -70,6 +70,7 @@ impl SinkLog for DelayedLog {
             _ => return self.0.change(change).await,
         };
         assert!(advance.moved.iter().chain(deferred).map(|one| one.spool_bytes()).sum::<u64>() <= PROPOSAL_BYTES_MAX);
+
         sleep(REPLICATION_DELAY).await;
         self.0.change(change).await;
         sleep(REPLICATION_DELAY).await;
@@ -117,6 +118,7 @@ impl Group {
             clock: Clock::simulated(seed),
             leader: JoinSet::new(),
         };
+
         group.change_leader();
         group
     }
@@ -194,6 +196,7 @@ impl Group {
                 return Err(format!("out of order: {sequence}"));
             }
         }
+
         let duplicates = stored.len() - seen.len();
         seen.extend(self.dead());
         match (0..self.log.spool().tail.sequence).find(|sequence| !seen.contains(sequence)) {

@@ -32,6 +32,7 @@ fn start(failure: Failure) -> Group {
     let target = Target::default();
     target.fail(Unavailable("503".into()), is_failing);
     target.script.lock().failure_time = Some(Duration::from_millis(5));
+
     match failure {
         Failure::Unavailable => {}
         Failure::Refused => {
@@ -41,6 +42,7 @@ fn start(failure: Failure) -> Group {
         Failure::RetryAfter(seconds) => target.script.lock().retry_after = Some(seconds * SECOND),
         Failure::Hang => target.script.lock().straggles = Some(is_failing),
     }
+
     Group::start(target, 0)
 }
 
@@ -52,12 +54,14 @@ fn burst(group: &Group, keys: u64, rounds: u64, bytes: usize) {
 async fn delay(group: &Group, keys: u64) -> Duration {
     let first = group.log.spool().tail.sequence;
     (0..keys).for_each(|key| group.publish(key, 10));
+
     let arrived = || group.target.script.lock().stored.iter().filter(|(_, at)| *at >= first).count() as u64;
     let mut waited = Duration::ZERO;
     while arrived() < keys && waited < 120 * SECOND {
         sleep(SECOND / 4).await;
         waited += SECOND / 4;
     }
+
     waited
 }
 
@@ -85,6 +89,7 @@ async fn a_new_key_passes_a_full_read_ahead_of_300_failing_keys() {
 async fn half_of_a_fleet_stays_current_also_after_a_failover() {
     let mut group = start(Failure::Unavailable);
     assert_current(&group, 350, 1).await;
+
     burst(&group, 350, 8, 4_000);
     for round in 0..4 {
         if round == 2 {
@@ -93,6 +98,7 @@ async fn half_of_a_fleet_stays_current_also_after_a_failover() {
         burst(&group, 350, 1, 10);
         assert_current(&group, 350, 3).await;
     }
+
     recover(&group).await;
 }
 
@@ -112,11 +118,13 @@ async fn retry_after_for_400_keys_pauses_no_other() {
 async fn healthy_keys_pass_600_hanging_keys() {
     let group = start(Failure::Hang);
     assert_current(&group, 4, 1).await;
+
     for _ in 0..8 {
         burst(&group, 600, 1, 100);
         assert_current(&group, 4, 1).await;
         sleep(3 * SECOND).await;
     }
+
     recover(&group).await;
 }
 
@@ -125,10 +133,12 @@ async fn a_rate_limit_of_one_key_is_retried_on_time_and_pauses_no_other() {
     let group = start(Failure::RetryAfter(10));
     group.target.script.lock().is_rate_limit = true;
     burst(&group, 1, 3, 100);
+
     for second in 1..=22 {
         group.publish_for(1, 1).await;
         assert_eq!(group.target.count(), second);
     }
+
     group.target.recover();
     group.drain(11).await.unwrap();
 }
@@ -139,9 +149,11 @@ async fn failing_keys_whose_first_records_exceed_the_memory_are_passed_and_retri
     burst(&group, 120, 1, 200_000);
     burst(&group, 120, 1, 10);
     assert_current(&group, 1, 6).await;
+
     group.target.fail(Unavailable("503".into()), |record| is_failing(record) && !record.key.ends_with('7'));
     group.publish_for(40, 1).await;
     assert_eq!(group.target.count(), 41 + 24);
+
     recover(&group).await;
 }
 
@@ -162,15 +174,18 @@ async fn no_seed_delays_healthy_keys_beyond_one_attempt_per_failing_key() {
         let failing = (keys * chance.one_of(&[10, 50, 99])).div_ceil(100);
         let healthy = u64::from(keys - failing).max(1);
         let rounds = 1 + chance.below(2);
+
         let bytes = chance.one_of(&[10, 4_000, 100_000]).min(5_000_000 / failing as usize);
         let group = start(failure);
         assert_current(&group, healthy / 2, 1).await;
+
         burst(&group, failing.into(), rounds, bytes);
         let keys_per_second = if matches!(failure, Failure::Hang) { 30 } else { 100 };
         for bound in [3 + failing / keys_per_second, 2] {
             let delay = delay(&group, healthy).await;
             assert!(delay <= bound * SECOND, "seed {seed}, {failing} keys, {failure:?}, {bytes} bytes: {delay:?}");
         }
+
         recover(&group).await;
     }
 }
@@ -193,12 +208,15 @@ async fn large_hanging_records_use_all_connections_unless_the_link_may_be_slow()
     for (healthy, expected) in [(1, 100..160), (0, 15..21)] {
         let group = start(Failure::Hang);
         burst(&group, 200, 1, 20_000);
+
         for _ in 0..10 {
             (0..healthy).for_each(|key| group.publish(key, 10));
             sleep(SECOND / 2).await;
         }
+
         let tried = group.target.script.lock().stragglers;
         assert!(expected.contains(&tried), "{tried}");
+
         recover(&group).await;
     }
 }
@@ -208,10 +226,12 @@ async fn healthy_keys_pass_400_keys_at_their_own_rate_limits() {
     let group = start(Failure::RetryAfter(10));
     group.target.script.lock().is_rate_limit = true;
     burst(&group, 400, 3, 100);
+
     for _ in 0..15 {
         sleep(SECOND).await;
         assert_current(&group, 4, 2).await;
     }
+
     recover(&group).await;
 }
 
@@ -219,12 +239,14 @@ async fn healthy_keys_pass_400_keys_at_their_own_rate_limits() {
 async fn a_shared_rate_limit_gets_only_a_few_probes() {
     let group = start(Failure::RetryAfter(60));
     group.target.script.lock().is_rate_limit = true;
+
     let mut requests = 0;
     group.target.respond_with(move |_| {
         requests += 1;
         assert!(requests <= 8 + 17, "more than one batch and its probes");
         Unavailable("429".into())
     });
+
     burst(&group, 1_000, 1, 100);
     sleep(59 * SECOND).await;
     recover(&group).await;
@@ -236,10 +258,12 @@ async fn a_slow_request_in_batch_mode_delays_only_its_keys_and_is_sent_once() {
     group.target.script.lock().is_batch_mode = true;
     group.target.script.lock().straggles = Some(|record| record.sequence == 0);
     burst(&group, 3, 5, 100);
+
     // These make the sink defer the records in flight, and drop later ones from memory.
     burst(&group, 3, 40, 50_000);
     assert_current(&group, 4, 1).await;
     assert_eq!(group.target.count(), 4);
+
     group.drain(20).await.unwrap();
     assert_eq!(group.check(), Ok(0));
 }
@@ -248,20 +272,25 @@ async fn a_slow_request_in_batch_mode_delays_only_its_keys_and_is_sent_once() {
 async fn a_shared_token_bucket_is_used_and_rejects_few_requests() {
     let group = start(Failure::RetryAfter(1));
     group.target.script.lock().is_rate_limit = true;
+
     let mut tokens = 20.0_f64;
     let mut filled_at = Instant::now();
     let mut rejected = 0;
     group.target.respond_with(move |_| {
         tokens = (tokens + 10.0 * filled_at.elapsed().as_secs_f64()).min(20.0);
         filled_at = Instant::now();
+
         if tokens >= 1.0 {
             tokens -= 1.0;
             return Delivered;
         }
+
         rejected += 1;
         assert!(rejected <= 400, "too many rejected requests");
+
         Unavailable("429".into())
     });
+
     burst(&group, 1_000, 1, 100);
     group.drain(130).await.unwrap();
     assert_eq!(group.check(), Ok(0));
@@ -274,6 +303,7 @@ async fn background_requests_drain_over_a_link_that_has_become_slow() {
     group.drain(5).await.unwrap();
     group.target.script.lock().bytes_per_second = Some(100_000);
     group.target.script.lock().straggles = Some(is_failing);
+
     burst(&group, 200, 1, 20_000);
     group.drain(120).await.unwrap();
     group.check().unwrap();

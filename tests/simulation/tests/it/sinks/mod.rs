@@ -35,10 +35,12 @@ async fn six_groups_drain_over_one_slow_link_at_nearly_its_rate() {
     for (bytes_per_second, records, seconds) in [(500_000, 600, 35), (8_000, 160, 500)] {
         let target = Target::default();
         target.script.lock().bytes_per_second = Some(bytes_per_second);
+
         let groups: Vec<_> = (0..6).map(|seed| Group::start(target.clone(), seed)).collect();
         for group in &groups {
             (0..records).for_each(|number| group.publish(number % 5, 3_000));
         }
+
         sleep(Duration::from_secs(seconds)).await;
         assert!(groups.iter().all(|group| group.log.spool().pending_records() == 0), "{bytes_per_second} bytes/s");
         assert_eq!(target.count() as u64, 6 * records);
@@ -63,10 +65,12 @@ async fn a_long_outage_makes_no_dead_letter_and_few_attempts() {
         group.publish_for(5, 10).await;
         group.target.set_mode(mode);
         group.publish_for(100, 10).await;
+
         sleep(HOUR).await;
         assert!(matches!(group.log.spool().health, Health::Failing(_)));
         assert!(group.target.script.lock().batches < 800);
         assert_eq!(group.log.retry_spool().tail.sequence, 0);
+
         // The target does not recover for all keys at once.
         group.target.set_mode(Mode::Up);
         group.target.fail(Refused("500".into()), |record| record.key == "0");
@@ -83,11 +87,13 @@ async fn an_unavailable_partition_neither_delays_nor_repeats_other_keys() {
     group.target.fail(Unavailable("no leader".into()), |record| record.key == "1");
     group.publish_for(300, 3).await;
     sleep(Duration::from_secs(2)).await;
+
     let spool = group.log.spool();
     assert_eq!(
         (group.target.count(), group.log.pending(), spool.health),
         (600, 300, Health::Failing("no leader".into()))
     );
+
     group.target.recover();
     group.drain(11).await.unwrap();
     assert_eq!((group.check(), group.dead()), (Ok(0), vec![]));
@@ -121,12 +127,15 @@ async fn the_read_ahead_is_bounded_and_dead_letters_are_committed_in_small_propo
         .target
         .respond_with(move |one| if one.sequence == 0 { Unavailable("no leader".into()) } else { respond(&one.key) });
     group.publish(2, 10);
+
     for _ in 0..250 {
         group.publish(0, 100_000);
         group.publish(1, 10);
     }
+
     sleep(HOUR).await;
     assert!((80..180).contains(&group.target.count()), "{}", group.target.count());
+
     group.target.respond_with(move |one| respond(&one.key));
     group.drain(20).await.unwrap();
     assert_eq!((group.check(), group.dead().len()), (Ok(0), 250));
@@ -137,9 +146,11 @@ async fn skipping_the_blocking_record_releases_its_key_and_repeats_nothing() {
     let mut group = start();
     group.target.fail(Refused("500".into()), |record| record.sequence == 4);
     group.publish_for(20, 3).await;
+
     let spool = group.log.spool();
     let record = group.log.read(&spool, spool.head.offset, 1).await.unwrap().remove(0);
     let number = spool.number;
+
     let from = spool.head;
     let to = spool.head.after(&record);
     let moved = vec![Arc::new(DeadLetter { failed_at_ms: 0, reason: "skipped".into(), record }.encode())];
@@ -147,6 +158,7 @@ async fn skipping_the_blocking_record_releases_its_key_and_repeats_nothing() {
         .log
         .change(SpoolChange::Advance(Advance { spool: SpoolId::Sink(SINK.into()), number, from, to, moved }))
         .await;
+
     group.drain(1).await.unwrap();
     assert_eq!((group.check(), group.dead(), group.log.spool().health), (Ok(0), vec![4], Health::Connected));
 }
@@ -167,10 +179,12 @@ async fn working_keys_pass_any_number_of_keys_that_fail_their_batches() {
         group.target.script.lock().failure_time = Some(Duration::from_millis(failure_ms));
         group.target.fail(Unavailable("503".into()), move |record| record.sequence < failing);
         (0..failing).for_each(|key| group.publish(100 + key, 10));
+
         for second in 1..=90_usize {
             group.publish_for(1, 3).await;
             assert!(group.target.count() >= 3 * second.saturating_sub(delay_seconds), "{failing} keys, {second} s");
         }
+
         group.target.recover();
         group.drain(60).await.unwrap();
         assert_eq!((group.check(), group.dead()), (Ok(0), vec![]));
@@ -183,11 +197,14 @@ async fn a_target_that_is_unavailable_for_all_keys_is_probed_at_a_bounded_rate()
     group.target.script.lock().failure_time = Some(Duration::from_millis(5));
     group.target.fail(Unavailable("503".into()), |_| true);
     (0..3_000).for_each(|key| group.publish(key, 10));
+
     // A batch has 8 requests. Each key is tried once, and retries back off.
     sleep(Duration::from_secs(10)).await;
     assert!(group.target.script.lock().batches < 1_000 / 8 + 12);
+
     sleep(Duration::from_secs(290)).await;
     assert!(group.target.script.lock().batches < 3_000 / 8 + 60);
+
     group.target.recover();
     group.drain(15).await.unwrap();
     assert_eq!((group.check(), group.dead()), (Ok(0), vec![]));

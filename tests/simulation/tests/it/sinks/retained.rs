@@ -12,6 +12,7 @@ use tokio::time::sleep;
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_clears_the_retain_flag_only_of_an_overtaken_record() {
     let journal = SpoolId::RetryKeys(format!("{SINK}/retained").into());
+
     // Each record has its own local topic.
     for (topic, is_overtaken) in [("merged", true), ("${topic}", false)] {
         for is_inherited in [false, true] {
@@ -21,11 +22,13 @@ async fn a_new_leader_clears_the_retain_flag_only_of_an_overtaken_record() {
             group.change_leader();
             group.target.fail(Unavailable("busy".into()), |record| record.sequence == 0);
             group.publish_with(0, 10, true);
+
             if is_inherited {
                 group.publish(1, 10);
                 sleep(Duration::from_secs(45)).await;
                 group.change_leader();
             }
+
             group.publish_with(1, 10, true);
             sleep(Duration::from_secs(45)).await;
             assert_eq!((group.log.spool().pending_records(), group.log.retry_spool().pending_records()), (0, 1));

@@ -34,10 +34,12 @@ async fn run(seed: u64) -> Result<Vec<(String, u64)>, String> {
     let keys = chance.one_of(&[1, 3, 40]);
     let mut group = Group::start(target.clone(), seed);
     fail_partly(&target, String::new(), 0, chance.clone());
+
     for _ in 0..STEPS {
         for _ in 0..chance.below(20) {
             group.publish(chance.below(keys), chance.one_of(&[0, 10, 100, 5_000]));
         }
+
         sleep(Duration::from_millis(chance.one_of(&[1, 7, 15, 25, 200, 3_000, 100_000]))).await;
         match chance.below(6) {
             0 => group.change_leader(),
@@ -47,13 +49,16 @@ async fn run(seed: u64) -> Result<Vec<(String, u64)>, String> {
             _ => target.set_mode(Mode::Up),
         }
     }
+
     target.set_mode(Mode::Up);
     fail_partly(&target, String::new(), 0, chance);
     group.drain(600).await?;
     group.check()?;
+
     if !(0..group.log.spool().tail.sequence).filter(|sequence| is_invalid(*sequence)).eq(group.dead()) {
         return Err(format!("wrong dead letters: {:?}", group.dead()));
     }
+
     Ok(target.script.lock().stored.clone())
 }
 
@@ -92,21 +97,26 @@ async fn run_beyond_the_cache(seed: u64) -> Result<(), String> {
                 _ => RecordOutcome::Unavailable("503".into()),
             })
             .collect();
+
         group.target.respond_with(move |record| match &outcomes[record.key.parse::<usize>().unwrap()] {
             RecordOutcome::Delivered if is_invalid(record.sequence) => RecordOutcome::Rejected("400".into()),
             outcome => outcome.clone(),
         });
+
         group.target.script.lock().failure_time = chance.percent(50).then_some(Duration::from_millis(5));
         for _ in 0..chance.below(120) {
             group.publish(chance.below(keys), chance.one_of(&[10, 5_000, 200_000]));
         }
+
         sleep(Duration::from_millis(chance.one_of(&[15, 200, 1_500, 35_000]))).await;
         if has_failovers && chance.percent(30) {
             group.change_leader();
         }
     }
+
     group.target.recover();
     group.drain(120).await?;
+
     match group.check()? {
         duplicates @ 1.. if !has_failovers => Err(format!("{duplicates} duplicates")),
         _ => Ok(()),

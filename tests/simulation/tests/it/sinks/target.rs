@@ -103,6 +103,7 @@ impl Target {
                 sleep(Duration::from_secs_f64(SEGMENT_BYTES.min(bytes - sent) as f64 / rate as f64)).await;
             }
         }
+
         sleep(LATENCY).await;
         let Some(outcome) = self.receive(batch) else { return std::future::pending().await };
         let failure_time = self.script.lock().failure_time.filter(|_| outcome.error.is_some());
@@ -113,35 +114,43 @@ impl Target {
     fn receive(&self, batch: &[SinkRecord]) -> Option<BatchOutcome> {
         let mut script = self.script.lock();
         script.batches += 1;
+
         let mode = match script.mode {
             Mode::Down => return Some(BatchOutcome::failed(ConnectorError::new("connection refused"))),
             Mode::Silent => return None,
             mode => mode,
         };
+
         let mut records = Vec::new();
         let mut failed = HashSet::new();
         for record in batch {
             assert_eq!(record.record.message.topic, record.sequence.to_string(), "the sequence number has changed");
+
             if script.failure_time.is_some() && failed.len() == CONCURRENCY {
                 break;
             }
+
             let outcome = match mode {
                 _ if failed.contains(&record.key) => RecordOutcome::Unsettled,
                 Mode::RefusesAll => RecordOutcome::Refused("500".into()),
                 _ => script.respond.as_mut().map_or(RecordOutcome::Delivered, |respond| respond(record)),
             };
+
             if outcome == RecordOutcome::Delivered {
                 script.stored.push((record.key.clone(), record.sequence));
             } else if !outcome.is_settled() {
                 failed.insert(&record.key);
             }
+
             records.push(outcome);
         }
+
         let error = (script.failure_time.is_some() && !failed.is_empty()).then(|| ConnectorError {
             message: "unavailable".into(),
             retry_after: script.retry_after,
             is_rate_limit: script.is_rate_limit,
         });
+
         (mode != Mode::LosesResponses).then_some(BatchOutcome { records, error })
     }
 }
@@ -170,6 +179,7 @@ impl WithStragglers {
         let late: Vec<_> = indexes.iter().map(|index| batch[*index].clone()).collect();
         let mut target = self.target.clone();
         target.script.lock().stragglers += 1;
+
         let request = async move {
             sleep(STRAGGLER_DELAY).await;
             target.send(&late).await
@@ -189,12 +199,14 @@ impl Sink for WithStragglers {
         let Some(straggles) = straggles.filter(|straggles| batch.iter().any(straggles)) else {
             return self.target.send(batch).await;
         };
+
         let is_batch_mode = self.target.script.lock().is_batch_mode;
         if is_batch_mode {
             sleep(STRAGGLER_THRESHOLD).await;
             self.detach(batch, (0..batch.len()).collect());
             return BatchOutcome::default();
         }
+
         let mut slow = Vec::<usize>::new();
         let mut quick = Vec::new();
         for (index, record) in batch.iter().enumerate() {
@@ -206,16 +218,19 @@ impl Sink for WithStragglers {
                 }
             }
         }
+
         let sent: Vec<_> = quick.iter().map(|index| batch[*index].clone()).collect();
         let outcome = self.target.send(&sent).await;
         let mut records = vec![RecordOutcome::Unsettled; batch.len()];
         for (index, one) in quick.into_iter().zip(outcome.records) {
             records[index] = one;
         }
+
         sleep(STRAGGLER_THRESHOLD).await;
         for index in slow {
             self.detach(batch, vec![index]);
         }
+
         BatchOutcome { records, error: outcome.error }
     }
 }

@@ -18,6 +18,7 @@ async fn fetches_shrink_on_a_slow_link_and_grow_when_it_recovers() {
     world.state().link = Link::Slow(Duration::from_millis(100));
     world.until_drained(240).await;
     assert_eq!(world.state().connections.len(), 3);
+
     world.state().link = Link::Slow(Duration::from_millis(2));
     world.produce(12_000);
     world.until_drained(40).await;
@@ -53,14 +54,17 @@ async fn records_that_can_never_be_published_become_dead_letters_and_block_no_ot
     world.state().records[2].topic = "a/b/c/d".to_owned();
     world.state().records[3].topic = "a".repeat(21);
     world.state().records[4].topic = "a/p2p/offline".to_owned();
+
     world.state().records[5].payload.resize(2_001, 0);
     world.state().records[6].properties.user.push(("header".to_owned(), "x".repeat(2_000)));
     world.until_drained(1).await;
     world.until(2, |now| now.published == [0, 7] && now.stored.dropped == 6).await;
+
     let state = world.state();
     let expected =
         [(1, "topic"), (2, "levels"), (3, "topic_bytes"), (5, "payload_bytes"), (6, "packet_bytes"), (4, "offline")];
     assert_eq!(state.dead_letters.len(), expected.len());
+
     for (letter, (number, reason)) in state.dead_letters.iter().zip(expected) {
         assert_eq!(letter.record, state.records[number]);
         assert!(letter.reason.contains(reason), "{}", letter.reason);
@@ -95,11 +99,14 @@ async fn a_source_resumes_soon_after_a_long_outage_and_starts_only_once() {
     world.state().link = Link::Down;
     world.produce(3_000);
     sleep(HOUR).await;
+
     world.elect();
     sleep(HOUR).await;
     assert!(world.state().reports("refused"));
+
     world.state().link = Link::Up;
     world.until_drained(12).await;
+
     let state = world.state();
     assert_eq!(state.published, Vec::from_iter(0..3_010));
     assert!(state.connections.len() < 1_500);
@@ -149,6 +156,7 @@ async fn a_source_keeps_the_pace_of_a_slow_subscriber() {
     for (per_100_ms, seconds) in [(10, 40), (1, 400)] {
         let world = World::new(4_000);
         world.state().queue = Some(0);
+
         let consuming = world.until(seconds, |now| {
             assert!(now.queue <= Some(LIMITS.queue_messages), "the queue overflows");
             now.queue = now.queue.map(|length| length.saturating_sub(per_100_ms));
@@ -198,14 +206,17 @@ async fn run_faults(seed: u64) -> Vec<usize> {
         world.state().link = chance.one_of(&[Link::Up, Link::Up, Link::Down, Link::Silent, Link::RefusesCommits, slow]);
         world.state().failure =
             chance.one_of(&[None, None, Some(PublishOutcome::Failed), Some(PublishOutcome::SpoolFull)]);
+
         if chance.percent(40) {
             if chance.percent(50) {
                 world.leaders.shutdown().await;
             }
             world.elect();
         }
+
         sleep(Duration::from_millis(chance.one_of(&[5, 15, 25, 1_500, 20_000]))).await;
     }
+
     world.state().link = Link::Up;
     world.state().failure = None;
     world.until_drained(630).await;

@@ -50,6 +50,7 @@ async fn a_source_waits_again_for_a_subscriber_that_has_recovered() {
     let world = World::new(3_000);
     [10, 2_000].into_iter().for_each(|rate| subscribe(&world, "t", rate));
     assert_eq!(drain(&world, 8).await, [true, false]);
+
     world.state().subscribers[0].per_100_ms = 100;
     world.produce(15_000);
     drain(&world, 20).await;

@@ -82,6 +82,7 @@ impl State {
             let is_congested = length > LIMITS.queue_messages / 2;
             Some((topic, ClientBacklog { messages: length as u64, bytes: 0, client_id, is_congested }))
         });
+
         backlogs.collect()
     }
 
@@ -122,6 +123,7 @@ impl World {
         let Ok(body) = serde_json::from_value(body) else { panic!("invalid settings") };
         let settings = SourceKind::compile(vec![("in".to_owned(), body)])["in"].clone();
         self.state().term += 1;
+
         let state = self.state.clone();
         let term = self.state().term;
         let host = Arc::new(Leader { state: state.clone(), term });
@@ -178,6 +180,7 @@ impl Source for Connection {
             Link::Slow(per_record) => per_record * records.len() as u32,
             Link::Up | Link::RefusesCommits => LATENCY,
         };
+
         sleep(duration.min(FETCH_TIMEOUT)).await;
         self.next += records.len();
         if duration > FETCH_TIMEOUT { Err(ConnectorError::new("timed out")) } else { Ok(records) }
@@ -234,12 +237,14 @@ impl SourceHost for Leader {
                     let mut state = state.lock();
                     state.published.extend(number);
                     state.queue = state.queue.map(|length| length + usize::from(message.topic == "t"));
+
                     for subscriber in state.subscribers.iter_mut().filter(|one| one.topic == message.topic) {
                         let limit = LIMITS.queue_messages + subscriber.extension;
                         subscriber.dropped += usize::from(subscriber.queue == limit);
                         subscriber.queue = (subscriber.queue + 1).min(limit);
                     }
                 }
+
                 Dispatched::Pending(Box::pin(async move {
                     sleep(LATENCY).await;
                     failure.unwrap_or(PublishOutcome::Accepted { matched: true })

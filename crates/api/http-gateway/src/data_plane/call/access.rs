@@ -64,11 +64,13 @@ impl<'a> CallerAccess<'a> {
                 CallAuthority::Policies => authenticate_writer(deps, self.request, Route::Call).await,
                 CallAuthority::Route(_) => authenticate(deps, self.request).await,
             };
+
             match result {
                 Err(problem) if problem.status.is_server_error() => sleep(UNAVAILABLE_RETRY_DELAY).await,
                 result => break result?,
             }
         };
+
         let expires_at_ms = account.expires_at_ms;
         while let Err(problem) = self.worker.visibility(&account, self.request).require(&call.client_id, None).await {
             if !problem.status.is_server_error() {
@@ -76,6 +78,7 @@ impl<'a> CallerAccess<'a> {
             }
             sleep(UNAVAILABLE_RETRY_DELAY).await;
         }
+
         match self.authority {
             CallAuthority::Policies => {
                 while let Err(problem) =
@@ -86,11 +89,13 @@ impl<'a> CallerAccess<'a> {
                     }
                     sleep(UNAVAILABLE_RETRY_DELAY).await;
                 }
+
                 let from = HttpPublisher { account, ..self.from.clone() };
                 deps.data_plane.authorize_call(&from, call).map_err(denied)?;
             }
             CallAuthority::Route(access) => access.check(deps, &account, self.from.source)?,
         }
+
         self.checked.set(Some((version, expires_at_ms)));
         Ok(())
     }

@@ -64,14 +64,17 @@ pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Res
     let (from, client_id, mut options) =
         body::drain_on_error(check_call_head(worker, request, received_at).await, request).await?;
     options.payload = read_payload(&worker.write_limits, request).await?.0;
+
     let checks = acting_client::authorize(&worker.deps, request, &from.account, &from.client_id);
     authorize_with_timeout(received_at, options.timeout().ok(), checks).await?;
+
     let result = worker.call_device(request, received_at, &from, CallAuthority::Policies, client_id, options).await?;
     let status = match result.reason {
         None => StatusCode::OK,
         Some(_) if result.result == CallState::NotSent => StatusCode::CONFLICT,
         Some(_) => StatusCode::GATEWAY_TIMEOUT,
     };
+
     Ok(json(status, &result))
 }
 
@@ -90,6 +93,7 @@ async fn check_call_head(
         let from = publisher(&worker.deps, request, account, calling_as)?;
         Ok((from, client_id, options))
     };
+
     authorize_with_timeout(received_at, timeout, checks).await
 }
 
@@ -116,11 +120,13 @@ impl Worker {
             metrics.device_calls_rejected.increment(1);
             TOO_MANY_CALLS.with_detail(detail)
         };
+
         let slot = match limits.calls.try_acquire(&from.account.username, payload_and_property_bytes(&message)) {
             Ok(slot) => slot,
             Err(Exceeded::Calls) => return Err(reject(TOO_MANY_CALLS.detail())),
             Err(Exceeded::Bytes) => return Err(reject(TOO_MANY_BYTES)),
         };
+
         let reset = body::stream_reset(request.take_payload());
         let connection = request.conn_data::<Rc<Connection>>();
         let _hold = match connection.filter(|_| request.version() < Version::HTTP_2) {
@@ -129,12 +135,14 @@ impl Worker {
             }
             None => None,
         };
+
         let _pending = metrics.track_device_call();
 
         let call = DeviceCall { id, client_id, message, subscribe_wait_ms, is_retry: false };
         let access = CallerAccess::new(self, request, authority, from);
         let visible = self.visibility(&from.account, request).require(&call.client_id, None);
         timeout_at(deadline, visible).await.map_err(|_| Problem::not_applied(false))??;
+
         let future = pin!(attempt_call(&self.deps, &access, call, deadline));
         let attempts = InRuntime { runtime: &self.deps.runtime, future };
         let closed = OptionFuture::from(connection.map(|connection| connection.input_closed()));
@@ -144,6 +152,7 @@ impl Worker {
             Some(()) = closed => CallOutcome::Unknown(CallFailure::Cancelled),
             outcome = attempts => outcome?,
         };
+
         metrics.record_device_call(&outcome);
         Ok(call_result(public_id, outcome))
     }
@@ -157,6 +166,7 @@ fn call_result(id: String, outcome: CallOutcome) -> CallResult {
         CallOutcome::Unanswered(failure) => (CallState::Acknowledged, Some(failure), None),
         CallOutcome::Unknown(failure) => (CallState::Unknown, Some(failure), None),
     };
+
     CallResult {
         result: state.into(),
         id,
@@ -180,6 +190,7 @@ async fn attempt_call(
     if remaining().is_zero() {
         return Ok(CallOutcome::NotSent(CallFailure::Timeout));
     }
+
     let mut delay = RETRY_DELAY_MIN;
     loop {
         let outcome = tokio::select! {
@@ -187,6 +198,7 @@ async fn attempt_call(
             outcome = deps.data_plane.call_device(access.from, &call, remaining()) => outcome.map_err(denied)?,
             _ = access.lost(&call) => CallOutcome::Unknown(CallFailure::CallerNotAuthorized),
         };
+
         let failure = match outcome {
             CallOutcome::NotSent(
                 failure @ (CallFailure::Offline | CallFailure::NotSubscribed | CallFailure::Unavailable),
@@ -201,6 +213,7 @@ async fn attempt_call(
             }
             outcome => return Ok(outcome),
         };
+
         let client_id = call.client_id.clone();
         let may_be_ready = async {
             if failure != CallFailure::NotSubscribed {
@@ -209,6 +222,7 @@ async fn attempt_call(
             }
             Box::pin(access.check(&call)).await
         };
+
         let mut shutting_down = deps.shutting_down.clone();
         let began = Instant::now();
         let stopping = async { shutting_down.wait_for(|is_set| *is_set).await.is_ok() };
@@ -219,9 +233,11 @@ async fn attempt_call(
             checked = may_be_ready => checked?,
             problem = access.lost(&call) => return Err(problem),
         }
+
         if remaining() < RETRY_DELAY_MIN {
             return Ok(CallOutcome::NotSent(failure));
         }
+
         // A device that has just woken up may stay only briefly.
         let has_slept = began.elapsed() > RETRY_DELAY_MAX * 2;
         delay = if has_slept { RETRY_DELAY_MIN } else { RETRY_DELAY_MAX.min(delay * 2) };

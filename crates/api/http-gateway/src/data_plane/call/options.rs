@@ -51,6 +51,7 @@ impl CallOptions {
             BadParameter::Unknown => BadParameter::Invalid(UNKNOWN_PARAMETER_ERROR),
             error => error,
         })?;
+
         Ok(CallOptions {
             topic: given.get("topic").ok_or(BadParameter::Invalid("query parameter topic is missing"))?.to_owned(),
             payload: Vec::new(),
@@ -95,10 +96,12 @@ impl CallOptions {
         if self.until == CallUntil::Reply && self.reply_topic.is_none() {
             return Err(BadParameter::Invalid("id_format=none needs the reply_topic on which the device answers"));
         }
+
         let mut levels = self.reply_topic.iter().chain([&self.topic]).flat_map(|topic| topic.split('/'));
         if levels.any(|level| level == ID_LEVEL) {
             return Err(BadParameter::Invalid("a topic has the level :id; remove it, or omit id_format=none"));
         }
+
         Ok(())
     }
 
@@ -107,12 +110,14 @@ impl CallOptions {
         if !has_id {
             self.validate_without_id()?;
         }
+
         let mut properties = self.properties;
         if properties.response_topic.is_some() || properties.correlation_data.is_some() || properties.expiry_s.is_some()
         {
             let detail = "a call sets the response topic, correlation data and expiry; use reply_topic and timeout_ms";
             return Err(BadParameter::Invalid(detail).into());
         }
+
         let topic = with_id(&self.topic, id);
         validate_topic(&topic, limits)?;
         properties.response_topic = match (self.until, self.reply_topic) {
@@ -122,14 +127,17 @@ impl CallOptions {
             (CallUntil::Reply, None) if topic == self.topic => Some(format!("{topic}/reply/{id}")),
             (CallUntil::Reply, None) => Some(format!("{topic}/reply")),
         };
+
         if let Some(reply_topic) = &properties.response_topic {
             let detail = "reply_topic must be a topic without wildcards, within topic_bytes_max and topic_levels_max";
             validate_topic(reply_topic, limits).map_err(|problem| problem.with_detail(detail))?;
             properties.correlation_data = has_id.then(|| id.as_bytes().to_vec());
         }
+
         if self.payload.len() > limits.payload_bytes_max {
             return Err(Problem::PAYLOAD_TOO_LARGE);
         }
+
         let message = Message { topic, payload: self.payload, qos: QoS::AtLeastOnce, retain: false, properties };
         validate_size(&message, limits)?;
         Ok(message)

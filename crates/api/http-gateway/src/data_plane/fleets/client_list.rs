@@ -30,6 +30,7 @@ pub(crate) async fn page(
             }
         }
     }
+
     let records: Vec<_> =
         clients.iter().map(|one| (&one.client.facts.client_id, Some(&*one.client.facts.username))).collect();
     let mut visible = visibility.are_visible(&records).await?.into_iter();
@@ -60,14 +61,17 @@ async fn members(
             Err(FleetError::UnknownFleet) => continue,
             result => result?,
         };
+
         let has_more = page.next_cursor().is_some();
         let devices = page.into_items();
         ends.extend(devices.last().filter(|_| has_more).map(|device| device.client_id.clone()));
         ids.extend(devices.into_iter().map(|device| device.client_id));
     }
+
     if ids.len() > query.limit {
         ends.extend(ids.iter().nth(query.limit.saturating_sub(1)).cloned());
     }
+
     let end = ends.into_iter().min();
     ids.retain(|id| end.as_ref().is_none_or(|end| id <= end));
     Ok((ids.into_iter().collect(), end))

@@ -56,6 +56,7 @@ pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Res
         FleetView::Alerts => worker.authorize_read_alerts(request).await?,
         _ => worker.authorize_read_all(request).await?,
     };
+
     let fleet = percent_decoded(segment, false).map_err(|_| UNKNOWN_FLEET)?;
     let parsed = FleetRequest::parse(view, &fleet, request.uri().query(), &["client_id"], worker.client_id_bytes_max)?;
     worker.deps.admission.charge(1)?;
@@ -158,13 +159,16 @@ async fn alert_page(
 ) -> Result<AlertPage, Problem> {
     let summaries = restricted::summaries(&*fleets, &restriction).await?;
     let rules = responses::rule_totals(&summaries, &query);
+
     // A misspelled name must not look like a healthy fleet.
     if query.fleet.as_ref().is_some_and(|fleet| !summaries.fleets.contains_key(fleet)) {
         return Err(UNKNOWN_FLEET);
     }
+
     if query.rule.is_some() && rules.is_empty() {
         return Err(UNKNOWN_RULE);
     }
+
     let scope = CursorScope::of_alerts(&query, client_id.as_ref());
     let page = match &client_id {
         Some(client_id) => {
@@ -172,6 +176,7 @@ async fn alert_page(
         }
         None => restricted::alerts(&*fleets, &restriction, &summaries, query).await?,
     };
+
     let total = page.total();
     let cursor = page.next_cursor().map(|next| scope.encode(&next));
     Ok(AlertPage { alerts: page.into_items().iter().map(responses::alert).collect(), rules, total, cursor })
@@ -189,5 +194,6 @@ fn select_alerts(alerts: Vec<Alert>, query: &AlertQuery) -> Page<Alert> {
             page.offer(rank, "", || alert);
         }
     }
+
     page
 }

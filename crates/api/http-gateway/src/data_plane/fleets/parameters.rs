@@ -36,6 +36,7 @@ impl FleetRequest {
             BadParameter::Unknown => BadParameter::Invalid(unknown_error),
             other => other,
         })?;
+
         Ok(match view {
             FleetView::AllCounts => FleetRequest::AllCounts,
             FleetView::Counts => FleetRequest::Counts(fleet.to_owned()),
@@ -72,11 +73,13 @@ fn device_query(view: FleetView, fleet: &str, parameters: &Parameters<'_>) -> Re
         0..=u64::from(u32::MAX),
         "offline_for_s must be a whole number of seconds",
     )?;
+
     let state = parameters.get("state").map(parse_state).transpose()?.or(offline_for_s.map(|_| DeviceState::Offline));
     let is_offline = state == Some(DeviceState::Offline);
     if offline_for_s.is_some() && !is_offline {
         return Err(BadParameter::Invalid("offline_for_s selects offline devices; omit state").into());
     }
+
     let order = match parameters.get("sort") {
         None if view == FleetView::Flapping => DeviceOrder::MostDisconnects,
         None if is_offline => DeviceOrder::Oldest,
@@ -84,6 +87,7 @@ fn device_query(view: FleetView, fleet: &str, parameters: &Parameters<'_>) -> Re
         Some("since") => DeviceOrder::Oldest,
         Some(_) => return Err(BadParameter::Invalid("sort must be client_id or since").into()),
     };
+
     let query = DeviceQuery {
         fleet: fleet.to_owned(),
         state,
@@ -93,6 +97,7 @@ fn device_query(view: FleetView, fleet: &str, parameters: &Parameters<'_>) -> Re
         after: None,
         limit: limit(parameters)?,
     };
+
     let after = parameters.get("cursor").map(|text| CursorScope::of_devices(&query).decode(text)).transpose()?;
     Ok(DeviceQuery { after, ..query })
 }
@@ -111,6 +116,7 @@ fn alert_query(parameters: &Parameters<'_>, client_id: Option<&ClientId>) -> Res
         after: None,
         limit: limit(parameters)?,
     };
+
     let after =
         parameters.get("cursor").map(|text| CursorScope::of_alerts(&query, client_id).decode(text)).transpose()?;
     Ok(AlertQuery { after, ..query })

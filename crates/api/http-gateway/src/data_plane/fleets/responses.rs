@@ -24,6 +24,7 @@ pub(crate) fn alerts_of(rule: &RuleSummary) -> AlertCounts {
 pub(super) fn counts(fleet: &str, summary: &FleetSummary) -> Option<api::FleetCounts> {
     let devices = summary.counts?;
     let alerts = summary.rules.values().map(alerts_of).fold(AlertCounts::default(), AlertCounts::plus);
+
     // Rounds down, so that 100 means that no device is offline.
     let basis_points = (devices.online * 10_000).checked_div(devices.online + devices.offline);
     Some(api::FleetCounts {
@@ -46,6 +47,7 @@ pub(super) fn count_list(summaries: &FleetSummaries) -> api::FleetCountList {
             None => list.not_ready.push(fleet.clone()),
         }
     }
+
     list
 }
 
@@ -61,6 +63,7 @@ pub(super) fn rule_totals(summaries: &FleetSummaries, query: &AlertQuery) -> Vec
             }
         }
     }
+
     totals
 }
 

@@ -39,12 +39,14 @@ pub(super) async fn alerts(
     if restriction.fleets.is_none() {
         return fleets.alerts(query).await;
     }
+
     let mut page = Page::for_merging(query.after.as_ref(), query.limit, rand::random());
     for name in visible.fleets.keys() {
         if query.fleet.as_ref().is_none_or(|wanted| wanted == name) {
             page.merge(fleets.alerts(AlertQuery { fleet: Some(name.clone()), ..query.clone() }).await?);
         }
     }
+
     Ok(page)
 }
 
@@ -57,10 +59,12 @@ pub(super) async fn recount_alerts(
     if restriction.fleets.is_none() {
         return Ok(());
     }
+
     for chunk in devices.chunks_mut(READ_CONCURRENCY) {
         let reads: Vec<_> = chunk.iter_mut().map(|device| recount(fleets, restriction, device)).collect();
         try_join_all(reads).await?;
     }
+
     Ok(())
 }
 

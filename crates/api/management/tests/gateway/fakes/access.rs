@@ -34,11 +34,14 @@ impl Admission for Fake {
         self.0.note(Call::Authenticate);
         drop(self.0.held_logins.read().await);
         assert!(source.is_loopback());
+
         // Needs the runtime that was handed over: the gateway's own threads do not run this one.
         tokio::task::spawn_blocking(|| ()).await.unwrap();
+
         if let Some(error) = *self.0.auth_error.lock().unwrap() {
             return Err(error);
         }
+
         let right = authorization.is_some_and(|value| GOOD.as_bytes()[15..].strip_suffix(b"\r\n") == Some(value));
         *self.0.known.lock().unwrap() |= right;
         right.then(|| self.user0()).ok_or(AuthError::Rejected)
@@ -49,9 +52,11 @@ impl Admission for Fake {
         self.0.note(Call::Device(presented.client_id.to_owned()));
         tokio::task::spawn_blocking(|| ()).await.unwrap();
         assert_eq!((presented.username, presented.password), (None, None));
+
         if let Some(error) = *self.0.auth_error.lock().unwrap() {
             return Err(error);
         }
+
         let certificate = presented.certificate.ok_or(AuthError::Rejected)?;
         let name = certificate.fields.common_name.as_deref().unwrap();
         let expires_at_ms = Some(certificate.not_after_s * 1000);
@@ -170,6 +175,7 @@ impl AccessControl for Fake {
         if *self.0.cut_off.lock().unwrap() {
             return Err(ChangeUnavailable);
         }
+
         let mut state = self.0.cluster.lock().unwrap();
         let by = Actor { name: asked.requested_by, source: asked.source, node: "n1".into() };
         let request = state.applied().0;
@@ -214,8 +220,10 @@ pub(crate) fn cluster() -> ClusterState {
         policies: Vec::new(),
         offline_record_keep_s: 60,
     };
+
     let mut state = ClusterState::default();
     let change = ClusterChange::Form(Box::new(founding));
     assert_eq!(state.apply(LogIndex(1), ClusterCommand { at: ClusterTime(1_000_000), change }), ClusterOutcome::Formed);
+
     state
 }

@@ -99,6 +99,7 @@ impl FakeFeeds {
             if feed.dropped.is_some_and(|dropped| *through < dropped) {
                 return Err(FeedError::Gone(PartitionId(partition)));
             }
+
             let start = feed.entries.partition_point(|entry| entry.position <= *through);
             let entries: Vec<_> = feed.entries[start..].iter().take(each).cloned().collect();
             *through = match entries.last() {
@@ -107,6 +108,7 @@ impl FakeFeeds {
             };
             batch.entries.extend(entries.into_iter().map(|entry| (PartitionId(partition), entry)));
         }
+
         Ok(batch)
     }
 }
@@ -127,6 +129,7 @@ impl PresenceFeeds for FakeFeeds {
                 self.handed_out.fetch_add(counted, Ordering::SeqCst);
                 return Ok(batch);
             }
+
             let _ = timeout_at(until, changed).await;
         }
     }
@@ -134,11 +137,13 @@ impl PresenceFeeds for FakeFeeds {
     async fn committed_positions(&self) -> Vec<Result<FeedPosition, StatusError>> {
         // Needs the runtime that was handed over.
         tokio::task::spawn_blocking(|| ()).await.unwrap();
+
         let without = self.without_quorum.lock().unwrap().clone();
         let ends = |(feed, partition): (&OneFeed, u16)| match without.contains(&partition) {
             true => Err(StatusError::NoQuorum),
             false => Ok(FeedPosition::end_of_entry(LogIndex(feed.index))),
         };
+
         self.feeds.lock().unwrap().iter().zip(0..).map(ends).collect()
     }
 

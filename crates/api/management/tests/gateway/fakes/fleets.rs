@@ -46,6 +46,7 @@ impl Fleets for FakeFleets {
         if let Some(error) = *self.error.lock() {
             return Err(error.into());
         }
+
         let down = RuleSummary { device_alerts: AlertCounts { open: 3, muted: 1 }, ..RuleSummary::default() };
         let counts = Some(FleetCounts { online: 999_997, offline: 3, never_connected: 5 });
         let trucks = FleetSummary { counts, rules: [("down".to_owned(), down)].into() };
@@ -71,6 +72,7 @@ impl Fleets for FakeFleets {
                 open_alerts: 1,
             });
         }
+
         *self.last_query.lock() = query;
         Ok(page)
     }

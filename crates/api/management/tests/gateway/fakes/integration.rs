@@ -153,8 +153,10 @@ impl Alarms for Unconfigured {
                 message: if name == "sink_failing" { "rejected s3cret".to_owned() } else { String::new() },
                 since,
             };
+
             AlarmRecord { alarm, state: AlarmState::Cleared, until: Some(since) }
         };
+
         [(4, "sink_failing"), (3, "node_down"), (2, "no_quorum"), (1, "node_down")].map(record).to_vec()
     }
 }

@@ -25,13 +25,16 @@ impl DataPlane for Fake {
         if call.client_id.as_str() == "silent" {
             std::future::pending::<()>().await;
         }
+
         if call.client_id.as_str() == "slow" {
             self.0.note(Call::Status("slow".to_owned()));
             self.let_go().await;
         }
+
         if call.client_id.as_str() == "asleep" && !call.is_retry {
             return Ok(CallOutcome::NotSent(CallFailure::Offline));
         }
+
         Ok(CallOutcome::Answered(call.message.clone()))
     }
 
@@ -61,6 +64,7 @@ impl ClientControl for Fake {
 
     async fn subscriptions_of(&self, _: &ClientId) -> Result<Vec<Subscription>, ControlError> {
         self.let_go().await;
+
         let held = Subscription {
             filter: "$share/g/a/#".into(),
             qos: QoS::ExactlyOnce,
@@ -69,6 +73,7 @@ impl ClientControl for Fake {
             subscription_id: NonZeroU32::new(7),
             condition: None,
         };
+
         self.0.controlled.lock().unwrap().map(|()| vec![held])
     }
 
@@ -180,10 +185,12 @@ impl RetainedStore for Fake {
                 && topic.starts_with(selection.prefix)
                 && Some(RetainedCursor::after(topic)) > from
         });
+
         let listed = |message: Message| {
             let origin = (message.topic == "a").then(|| RetainedOrigin { at_ms: 7, client_id: "car".to_owned() });
             ListedMessage { message, origin }
         };
+
         let all =
             RetainedListing { messages: selected.into_iter().map(listed).collect(), ..RetainedListing::default() };
         let mut page = RetainedListing::default();

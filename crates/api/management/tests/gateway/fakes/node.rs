@@ -61,6 +61,7 @@ impl Statistics for Fake {
     async fn collect(&self, query: &StatisticsQuery) -> ClusterStatistics {
         self.0.note(Call::Statistics(query.clone()));
         self.let_go().await;
+
         let load = Load { online: 7, received_per_second: 1.5, ..Load::default() };
         ClusterStatistics {
             interval_ms: 5000,

@@ -21,6 +21,7 @@ impl Rebalancer for FakeRebalancer {
             disconnected: 3,
             reconnected: 2,
         });
+
         RebalanceStatus { rebalance, ..RebalanceStatus::default() }
     }
 

@@ -33,6 +33,7 @@ fn refused(status: u16, code: &str) -> (u16, String) {
 fn users_are_searched_filtered_by_role_and_counted() {
     let (_running, mut connection) = running_as(Role::Admin);
     assert_eq!(call(&mut connection, "PUT", "users/Super%C3%9Cser", r#"{"password":"1"}"#).status(), 201);
+
     for (query, first, total) in [
         ("after=root", json!("user0"), 3),
         ("search=user0", json!("user0"), 1),
@@ -43,6 +44,7 @@ fn users_are_searched_filtered_by_role_and_counted() {
         let page = read(&call(&mut connection, "GET", &format!("users?count=true&{query}"), ""));
         assert_eq!((&page["users"][0]["username"], &page["total"]), (&first, &json!(total)), "{query}");
     }
+
     for bad in ["users?role=king", "users?count=1"] {
         assert_eq!(refusal(&call(&mut connection, "GET", bad, "")), refused(400, "bad_parameter"));
     }
@@ -65,10 +67,13 @@ fn user_crud_never_exposes_a_hash() {
     let (_running, mut connection) = running_as(Role::Admin);
     let made = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"role":"viewer","password":"secret"}"#);
     assert_eq!((made.status(), read(&made)), (201, json!({"username": "größe x", "role": "viewer", "scram": false})));
+
     let again = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"role":"operator"}"#);
     assert_eq!((again.status(), read(&again)["role"].as_str()), (200, Some("operator")));
+
     let kept = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"password":"other"}"#);
     assert_eq!(read(&kept)["role"], "operator", "a new password alone leaves the role");
+
     let listed = call(&mut connection, "GET", "users", "");
     let expected = json!({"users": [
         {"username": "größe x", "role": "operator"},
@@ -76,6 +81,7 @@ fn user_crud_never_exposes_a_hash() {
         {"username": "user0", "role": "client"},
     ], "next": null});
     assert_eq!(read(&listed), expected);
+
     let page = read(&call(&mut connection, "GET", "users?limit=1&after=gr%C3%B6%C3%9Fe+x", ""));
     assert_eq!(page, json!({"users": [{"username": "root", "role": "admin"}], "next": "root"}));
     assert_eq!(call(&mut connection, "PUT", "users/user0/password", r#"{"password":"new"}"#).status(), 204);
@@ -83,11 +89,14 @@ fn user_crud_never_exposes_a_hash() {
     assert_eq!(refusal(&call(&mut connection, "DELETE", "users/user0", "")), refused(404, "unknown_user"));
     assert_eq!(refusal(&call(&mut connection, "GET", "users/user0", "")), refused(404, "unknown_user"));
     assert_eq!(refusal(&call(&mut connection, "DELETE", "users/root", "")), refused(409, "last_admin"));
+
     let audit = call(&mut connection, "GET", "audit", "");
     assert!(!audit.body.contains("$hash") && !audit.body.contains("secret"), "{}", audit.body);
+
     let actions: Vec<Value> =
         read(&audit)["audit"].as_array().unwrap().iter().map(|one| one["action"].clone()).collect();
     assert_eq!(actions, ["delete_user", "set_user_password", "put_user", "set_user_role", "put_user"]);
+
     let last = &read(&audit)["audit"][0];
     assert_eq!(
         (&last["by"], &last["source"], &last["object"]),
@@ -107,6 +116,7 @@ fn a_password_change_derives_scram_keys_if_enabled_and_otherwise_removes_them() 
         assert_eq!(call(&mut connection, "PUT", path, body).status(), status, "{path} {body}");
         assert_eq!(read(&call(&mut connection, "GET", "users/dev", ""))["scram"], scram, "{path} {body}");
     }
+
     let audit = call(&mut connection, "GET", "audit", "");
     assert!(audit.body.contains("set_scram_keys") && !audit.body.contains("keyed"), "{}", audit.body);
 }
@@ -151,6 +161,7 @@ fn bodies_that_cannot_be_used_are_refused_with_a_code() {
             "{method} {path} {body}"
         );
     }
+
     let large = format!(r#"{{"password":"{}"}}"#, "x".repeat(64 * 1024));
     assert_eq!(refusal(&call(&mut connection, "PUT", "users/x", &large)).0, 413);
 }
@@ -161,27 +172,35 @@ fn policies_keep_their_order_and_preconditions_are_enforced() {
     let allow = r#"{"effect":"allow","actions":["pub","sub"],"resources":["home/${ClientId}/#"],"ip":"10.0.0.0/8"}"#;
     let made = with(&mut connection, "If-None-Match: *", "PUT", "policies/home", allow);
     assert_eq!(made.status(), 201, "{made:?}");
+
     let shown = json!({
         "name": "home", "effect": "allow", "actions": ["pub", "sub"], "resources": ["home/${ClientId}/#"],
         "client_id": null, "username": null, "ip": "10.0.0.0/8", "qos": [0, 1, 2], "retain": 3
     });
     assert_eq!(read(&made), shown);
+
     let tag = made.header("etag").unwrap().to_owned();
     let twice = with(&mut connection, "If-None-Match: *", "PUT", "policies/home", allow);
     assert_eq!(refusal(&twice), refused(412, "precondition_failed"));
     assert_eq!(call(&mut connection, "PUT", "policies/home", allow).status(), 200, "the same once more");
+
     let known = with(&mut connection, &format!("If-None-Match: {tag}"), "GET", "policies/home", "");
     assert_eq!((known.status(), known.body.as_str()), (304, ""));
+
     let deny = r#"{"effect":"deny","actions":["connect"]}"#;
     assert_eq!(call(&mut connection, "PUT", "policies/none", deny).status(), 201);
     assert_eq!(call(&mut connection, "PUT", "policies/none/place", r#"{"place":0}"#).status(), 204);
+
     let listed = read(&call(&mut connection, "GET", "policies", ""));
     let names: Vec<&Value> = listed["policies"].as_array().unwrap().iter().map(|one| &one["name"]).collect();
     assert_eq!(names, ["none", "home"]);
+
     let changed = with(&mut connection, &format!("If-Match: {tag}"), "PUT", "policies/home", deny);
     assert_eq!(changed.status(), 200);
+
     let late = with(&mut connection, &format!("If-Match: {tag}"), "DELETE", "policies/home", "");
     assert_eq!(refusal(&late), refused(412, "precondition_failed"));
+
     let bad = with(&mut connection, "If-Match: home", "DELETE", "policies/home", "");
     assert_eq!(refusal(&bad), refused(400, "bad_precondition"));
     assert_eq!(with(&mut connection, "If-Match: *", "DELETE", "policies/home", "").status(), 204);
@@ -194,11 +213,13 @@ fn an_authorization_decision_is_explained() {
     let explained = call(&mut connection, "POST", "policies/explain", question);
     let expected = json!({"allowed": true, "decided_by": "policy", "rule": "u as Some(\"c\") t", "stored_user": false});
     assert_eq!((explained.status(), read(&explained)), (200, expected));
+
     for (action, topic) in [("pub", "a/#"), ("sub", "a/#/b")] {
         let impossible = format!(r#"{{"action":"{action}","topic":"{topic}","client_id":"c"}}"#);
         let answer = call(&mut connection, "POST", "policies/explain", &impossible);
         assert_eq!(refusal(&answer), refused(400, "bad_topic"));
     }
+
     let claim = r#"{"action":"connect","acl":[{"permission":"allow","action":"publish"}]}"#;
     assert_eq!(refusal(&call(&mut connection, "POST", "policies/explain", claim)), refused(422, "invalid_acl"));
 }
@@ -213,19 +234,23 @@ fn block_rules_and_tokens_expire() {
         "remark": "r"
     });
     assert_eq!((made.status(), read(&made)), (201, shown));
+
     let issued = call(&mut connection, "POST", "tokens", r#"{"role":"operator","expires_at":1030000,"remark":"ci"}"#);
     let expected = json!({
         "token": "rct_t1_secret", "id": "t1", "role": "operator", "remark": "ci", "created_by": "user0",
         "created_at": 1_000_000, "expires_at": 1_030_000
     });
     assert_eq!((issued.status(), read(&issued)), (201, expected));
+
     let token = call(&mut connection, "GET", "tokens/t1", "");
     assert!(token.status() == 200 && !token.body.contains("secret") && !token.body.contains("hash"), "{token:?}");
+
     // The time comes with any change.
     let later = rollcall_cluster::ClusterCommand {
         at: rollcall_types::ClusterTime(1_060_000),
         change: rollcall_cluster::ClusterChange::DeletePolicy { name: "x".into() },
     };
+
     running.world.cluster.lock().unwrap().apply(rollcall_types::LogIndex(99), later);
     assert_eq!(read(&call(&mut connection, "GET", "block-rules", "")), json!({"block_rules": []}));
     assert_eq!(read(&call(&mut connection, "GET", "tokens", "")), json!({"tokens": []}));
@@ -245,6 +270,7 @@ fn role_permissions_are_enforced() {
         (Role::Admin, [200, 200, 200, 201, 201, 201]),
     ] {
         set(role);
+
         let got = [
             call(&mut connection, "GET", "audit", "").status(),
             call(&mut connection, "POST", "policies/explain", r#"{"action":"connect"}"#).status(),
@@ -255,14 +281,17 @@ fn role_permissions_are_enforced() {
         ];
         assert_eq!(got, expected, "{role:?}");
     }
+
     // A user changes its own password, whatever its role; a token has none.
     set(Role::Client);
     assert_eq!(call(&mut connection, "PUT", "users/user0/password", r#"{"password":"p"}"#).status(), 204);
     assert_eq!(call(&mut connection, "PUT", "users/other/password", r#"{"password":"p"}"#).status(), 403);
+
     *running.world.bearer.lock().unwrap() = Some(("rct_t_s".into(), Role::Viewer));
     let bearer = "Authorization: Bearer rct_t_s\r\n";
     assert_eq!(connection.ask("GET", "/api/v1/users", bearer).status(), 200);
     assert_eq!(connection.put("PUT", "/api/v1/users/y", bearer, r#"{"password":"p"}"#).status(), 403);
+
     let wrong = connection.ask("GET", "/api/v1/users", "Authorization: Bearer rct_t_x\r\n");
     assert_eq!(refusal(&wrong), refused(401, "unauthorized"));
 }

@@ -16,6 +16,7 @@ fn readyz_lists_the_reasons_when_not_ready() {
     let mut connection = running.connect_admin();
     let ready = connection.ask("GET", "/readyz", "");
     assert_eq!((ready.status(), ready.body.as_str()), (200, r#"{"ready":true,"reasons":[]}"#));
+
     running.world.readiness.lock().unwrap().not_ready = vec!["no \"lease\"".into(), "not caught up".into()];
     let answer = connection.ask("GET", "/readyz?verbose", "");
     assert_eq!(answer.status(), 503);
@@ -31,6 +32,7 @@ fn metrics_are_prometheus_text_and_count_the_queries() {
         let line = format!("rollcall_status_queries_total{{code=\"{code}\"}} ");
         text.lines().find_map(|known| known.strip_prefix(&line)).map_or(0, |value| value.parse().unwrap())
     };
+
     let before = admin.ask("GET", "/metrics", "").body;
     let mut connection = running.connect();
     for _ in 0..5 {
@@ -38,9 +40,11 @@ fn metrics_are_prometheus_text_and_count_the_queries() {
         connection.ask("GET", "/client-id/a/status", "");
         connection.ask("PUT", "/client-id/a/status", GOOD);
     }
+
     let answer = admin.ask("GET", "/metrics", "");
     assert_eq!(answer.status(), 200);
     assert_eq!(answer.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
+
     for code in [200, 401, 405] {
         // Other gateways of this process count in the same place.
         assert!(count(&answer.body, code) >= count(&before, code) + 5, "{code}: {}", answer.body);
@@ -64,8 +68,10 @@ fn the_admin_listener_serves_no_other_paths() {
         let answer = connection.ask("GET", path, GOOD);
         assert_eq!((answer.status(), answer.problem_code().as_str()), (404, "not_found"), "{path}");
     }
+
     let head = connection.ask("HEAD", "/healthz", "");
     assert_eq!((head.status(), head.header("content-length")), (200, Some("2")));
+
     let post = connection.ask("POST", "/readyz", "");
     assert_eq!((post.status(), post.header("allow")), (405, Some("GET, HEAD")));
 }

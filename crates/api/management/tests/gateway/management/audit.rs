@@ -32,6 +32,7 @@ fn filters_combine_and_pages_continue_in_both_directions() {
     record(&running, "anna", AuditAction::Subscribe, "truck-1");
     record(&running, "ann", AuditAction::DeleteSession, "van");
     record(&running, "bob", AuditAction::KickClient, "van");
+
     let all = get(&mut connection, "after=0");
     let range = format!("since={}&until={}", all["audit"][1]["at"], all["audit"][3]["at"]);
     for (query, numbers, next) in [
@@ -61,6 +62,7 @@ fn a_page_is_incomplete_only_if_its_range_has_dropped_records() {
     for _ in 0..rollcall_cluster::AUDIT_RECORDS_MAX + 5 {
         record(&running, "ann", AuditAction::KickClient, "van");
     }
+
     let recent = format!("by=bob&since={}", get(&mut connection, "limit=1")["audit"][0]["at"]);
     for (query, incomplete) in [
         ("action=put_user", true),

@@ -54,6 +54,7 @@ impl Backups for FakeBackups {
         if let Some(refusal) = refusal {
             return Err(refusal);
         }
+
         let mut bytes = Vec::new();
         let mut cut = false;
         while let Some(piece) = file.next().await {
@@ -62,10 +63,12 @@ impl Backups for FakeBackups {
                 Err(_) => cut = true,
             }
         }
+
         self.taken.lock().unwrap().push((bytes, cut, by.to_owned()));
         if cut {
             return Err(RestoreError::Truncated);
         }
+
         Ok(RestoreSummary {
             backup: "07".into(),
             cluster: "lab".into(),
@@ -93,17 +96,22 @@ fn only_an_admin_can_download_a_backup() {
     let running = admin();
     *running.world.backups.pieces.lock().unwrap() =
         VecDeque::from([Ok(Bytes::from_static(b"one")), Ok(Bytes::from_static(b"two"))]);
+
     let mut connection = running.connect_admin();
     connection.send(format!("GET {PATH} HTTP/1.1\r\nHost: x\r\n{GOOD}\r\n"));
+
     let head = connection.head();
     assert_eq!((head.status(), head.header("content-type")), (200, Some("application/octet-stream")));
     assert_eq!(head.header("content-disposition"), Some("attachment; filename=\"rollcall.backup\""));
+
     let chunks: Vec<_> = std::iter::from_fn(|| connection.chunk()).collect();
     assert_eq!(chunks.concat(), "onetwo");
+
     let recorded = |running: &Running| running.world.cluster.lock().unwrap().access().audit().len();
     assert_eq!(recorded(&running), 1, "and it is on record");
     assert_eq!(connection.ask("HEAD", PATH, GOOD).status(), 200);
     assert_eq!(recorded(&running), 1);
+
     *running.world.role.lock().unwrap() = Role::Operator;
     for method in ["GET", "POST"] {
         assert_eq!(running.connect_admin().ask(method, PATH, GOOD).problem_code(), "role_too_low", "{method}");
@@ -116,8 +124,10 @@ fn an_interrupted_backup_aborts_the_response() {
     let running = admin();
     *running.world.backups.pieces.lock().unwrap() =
         VecDeque::from([Ok(Bytes::from_static(b"one")), Err(StreamTruncated)]);
+
     let mut connection = running.connect_admin();
     connection.send(format!("GET {PATH} HTTP/1.1\r\nHost: x\r\n{GOOD}\r\n"));
+
     // Where it breaks off at once, not even the head may be on its way yet.
     connection.read_to_end();
     assert!(!connection.unread().ends_with(b"0\r\n\r\n"), "{:?}", connection.unread());
@@ -162,8 +172,10 @@ fn a_restore_upload_is_streamed() {
     let answer = connection.post(PATH, GOOD, &file);
     let told = r#"{"backup":"07","cluster":"lab","accounts":3,"clients":2,"messages":1,"sessions":4,"queued_messages":5,"device_identities":6}"#;
     assert_eq!((answer.status(), answer.body.as_str()), (200, told));
+
     let taken = std::mem::take(&mut *running.world.backups.taken.lock().unwrap());
     assert_eq!(taken, [(file.into_bytes(), false, "user0".to_owned())]);
+
     // The sender is gone before the end.
     connection.send(format!("POST {PATH} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n{GOOD}\r\nhalf"));
     drop(connection);
@@ -212,6 +224,7 @@ fn a_restore_can_disable_integrations_and_a_misspelt_option_restores_nothing() {
     ] {
         assert_eq!(running.connect_admin().post(&format!("{PATH}{query}"), GOOD, "x").status(), status, "{query}");
     }
+
     let expected = [false, true].map(|disable_integrations| RestoreOptions { disable_integrations });
     assert_eq!(*running.world.backups.options.lock().unwrap(), expected);
 }

@@ -78,15 +78,19 @@ fn authorities_and_certificates_are_registered_updated_and_deleted() {
     let of_authority = format!("certificate-authorities/{authority}");
     let (status, problem) = call(&mut connection, "DELETE", &of_authority, &Value::Null);
     assert_eq!((status, &problem["code"]), (409, &json!("authority_in_use")));
+
     let (status, shown) = call(&mut connection, "PUT", &of_authority, &json!({"state": "INACTIVE"}));
     assert_eq!((status, &shown["state"]), (200, &json!("INACTIVE")));
+
     for one in [&one, &other] {
         assert_eq!(call(&mut connection, "DELETE", &path(one), &Value::Null).0, 204);
         assert_eq!(call(&mut connection, "GET", &path(one), &Value::Null).0, 404);
     }
     assert_eq!(call(&mut connection, "DELETE", &of_authority, &Value::Null).0, 204);
+
     let (_, none) = call(&mut connection, "GET", "certificate-authorities", &Value::Null);
     assert_eq!(none, json!({"certificate_authorities": []}));
+
     let (_, audit) = call(&mut connection, "GET", "audit", &Value::Null);
     let actions: Vec<&str> =
         audit["audit"].as_array().unwrap().iter().map(|one| one["action"].as_str().unwrap()).collect();
@@ -98,6 +102,7 @@ fn authorities_and_certificates_are_registered_updated_and_deleted() {
 fn authority_registration_accepts_proof_of_key_possession() {
     let (_running, mut connection) = running_as(Role::Admin);
     let works = authority("works");
+
     let stranger = authority("stranger");
     let (_, cluster) = call(&mut connection, "GET", "cluster", &Value::Null);
     let id = cluster["id"].as_str().unwrap();
@@ -118,6 +123,7 @@ fn invalid_certificates_and_unknown_issuers_are_rejected() {
     let (running, mut connection) = running_as(Role::Admin);
     let works = authority("works");
     call(&mut connection, "POST", "certificate-authorities", &json!({"certificate": works.pem()}));
+
     let foreign = device(&authority("stranger"), "device-1");
     let own = device(&works, "device-1");
     for (path, body, code) in [
@@ -133,10 +139,12 @@ fn invalid_certificates_and_unknown_issuers_are_rejected() {
         let wanted = if code == "bad_json" { 400 } else { 422 };
         assert_eq!((status, problem["code"].as_str().unwrap()), (wanted, code), "{path} {body}");
     }
+
     for path in ["certificates/ff", "certificate-authorities/ff"] {
         assert_eq!(call(&mut connection, "GET", path, &Value::Null).0, 404);
         assert_eq!(call(&mut connection, "DELETE", path, &Value::Null).0, 404);
     }
+
     *running.world.role.lock().unwrap() = Role::Operator;
     assert_eq!(call(&mut connection, "GET", "certificates", &Value::Null).0, 200);
     assert_eq!(call(&mut connection, "POST", "certificates", &json!({"certificate": own})).0, 403);

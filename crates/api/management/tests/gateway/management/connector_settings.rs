@@ -75,6 +75,7 @@ fn a_shared_client_id_or_consumer_group_is_reported_on_both() {
         let saved = put(&mut connection, "sources/b", &merged(body.clone(), &edit));
         assert_eq!([codes(&saved), codes(&first(&mut connection, "sources"))], [code, code], "{edit}");
     }
+
     // A sink appends a number to its client id.
     for (id, is_shared) in [("c", true), ("c-0", false)] {
         let saved = put(&mut connection, "sinks/a", &json!({"type": "mqtt", "url": "mqtt://h", "client_id": id}));
@@ -126,14 +127,17 @@ fn a_viewer_reads_no_private_key_and_no_url_path_and_the_response_can_be_put_bac
         let saved = put(&mut connection, &path, &body);
         assert_eq!(saved["tls"], json!({"ca": CERTIFICATE, "certificate": CERTIFICATE}));
         assert_eq!(saved["url"], body["url"]);
+
         *running.world.role.lock().unwrap() = Role::Viewer;
         let shown = first(&mut connection, kind);
         let before = stored(&running, kind);
         assert!(!shown.to_string().contains("hunter2"), "{shown}");
+
         *running.world.role.lock().unwrap() = Role::Admin;
         put(&mut connection, &path, &merged(shown, &edit));
         assert_eq!(stored(&running, kind), merged(before, &edit));
     }
+
     let moved = put(&mut connection, "sinks/a", &json!({"type": "http", "url": "https://other/…"}));
     assert!(moved["detail"].as_str().unwrap().contains("give the whole URL"));
 }
@@ -145,6 +149,7 @@ fn a_stored_secret_is_kept_only_for_its_destination() {
     let login = |body: Value| merged(body, &json!({"username": "u", "password": "hunter2"}));
     let mqtt = login(json!({"type": "mqtt", "url": "mqtt://h", "filters": ["a"]}));
     let kafka = login(json!({"type": "kafka", "bootstrap_servers": ["h:1", "i:1"], "topic": "t", "tls": {}}));
+
     let rocketmq =
         json!({"type": "rocketmq", "endpoint": "h:1", "topic": "t", "access_key": "u", "secret_key": "hunter2"});
     for (kind, body, edit, is_kept) in [

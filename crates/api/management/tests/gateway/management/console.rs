@@ -12,6 +12,7 @@ fn the_console_is_served_at_the_root_with_security_headers() {
     assert_eq!(page.header("x-frame-options"), Some("DENY"));
     assert_eq!(page.header("referrer-policy"), Some("no-referrer"));
     assert_eq!(page.header("cache-control"), Some("no-cache"));
+
     let policy = page.header("content-security-policy").unwrap();
     assert!(policy.starts_with("default-src 'none'; script-src 'self'; style-src 'self'"), "{policy}");
     assert!(!policy.contains("unsafe"), "{policy}");
@@ -25,6 +26,7 @@ fn every_referenced_asset_is_served_with_its_content_type() {
     let page = connection.ask("GET", "/", "").body;
     let named: Vec<&str> = page.split('"').filter(|text| text.starts_with("console/")).collect();
     assert!(named.len() >= 6, "{named:?}");
+
     for name in named {
         let file = connection.ask("GET", &format!("/{name}"), "");
         let wanted = match name.rsplit_once('.').unwrap().1 {
@@ -48,6 +50,7 @@ fn a_matching_etag_returns_not_modified() {
         assert_eq!((again.status(), again.header("etag")), (304, Some(tag.as_str())), "{known}");
         assert_eq!(again.body, "");
     }
+
     let other = connection.ask("GET", "/console/main.js", "If-None-Match: \"other\"\r\n");
     assert_eq!((other.status(), other.body), (200, first.body));
 }
@@ -59,8 +62,10 @@ fn console_files_are_read_only() {
     let whole = connection.ask("GET", "/", "").body.len().to_string();
     let head = connection.ask("HEAD", "/", "");
     assert_eq!((head.status(), head.header("content-length")), (200, Some(whole.as_str())));
+
     let refused = connection.ask("POST", "/console/main.js", "");
     assert_eq!((refused.status(), refused.header("allow")), (405, Some("GET, HEAD")));
+
     let mut data_plane = running.connect();
     for path in ["/", "/console/main.js"] {
         let answer = data_plane.ask("GET", path, GOOD);

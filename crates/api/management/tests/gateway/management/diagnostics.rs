@@ -31,6 +31,7 @@ fn denied_publish() -> RefusalSearchResult {
         cause: "refused".into(),
         why: "Policy no-typos denies a/b.".into(),
     };
+
     let detail = RefusalDetail {
         action: RefusedAction::Publish,
         code: "publish_denied".into(),
@@ -45,13 +46,16 @@ fn denied_publish() -> RefusalSearchResult {
 fn denials_are_searched_and_name_their_topic_and_rule() {
     let (running, mut connection) = running_as(Role::Viewer);
     *running.world.diagnostics.refusals.lock().unwrap() = denied_publish();
+
     let refusal = json!({
         "at": 300, "times": 3, "node": "2", "address": "10.0.0.1:4711", "client_id": "dev", "username": null,
         "cause": "refused", "why": "Policy no-typos denies a/b.", "action": "publish", "code": "publish_denied",
         "topic": "a/b", "rule": "no-typos",
     });
+
     let found = get(&mut connection, "refusals?text=a%2F&client_id=dev&limit=7");
     assert_eq!(found, json!({"refusals": [refusal], "unanswered": ["77"]}));
+
     let query = RefusalQuery { text: "a/".into(), client_id: Some("dev".into()), limit: 7 };
     assert!(running.world.calls().contains(&Call::Refusals(query)));
 }
@@ -61,10 +65,12 @@ fn the_details_combine_the_other_calls() {
     let (running, mut connection) = running_as(Role::Viewer);
     let world = &running.world;
     world.known_clients.lock().unwrap().insert("dev".into(), known("dev"));
+
     let will = PendingWill { will: Will { message: message("bye"), delay_s: 5 }, due: None };
     world.wills.lock().unwrap().insert("dev".into(), will);
     *world.diagnostics.refusals.lock().unwrap() = denied_publish();
     *world.diagnostics.queue.lock().unwrap() = (0..21).map(|_| Arc::new(message("x"))).collect();
+
     let open = ConnectionRecord {
         address: "10.0.0.1:2".into(),
         username: "ann".into(),
@@ -74,6 +80,7 @@ fn the_details_combine_the_other_calls() {
         in_flight: 1,
         ..ConnectionRecord::default()
     };
+
     let end = Some(ConnectionEnd { at_ms: 150, reason: "normal".into() });
     let closed = ConnectionRecord { connected_at_ms: 100, end, ..open.clone() };
     *world.diagnostics.activity.lock().unwrap() = ClientActivity {
@@ -85,6 +92,7 @@ fn the_details_combine_the_other_calls() {
     let details = get(&mut connection, "clients/dev/details");
     let by_id = |call: &Call| matches!(call, Call::Refusals(query) if query.client_id.as_deref() == Some("dev"));
     assert!(world.calls().iter().any(by_id));
+
     for (part, path) in [
         ("presence", "clients/dev"),
         ("session", "sessions/dev"),
@@ -93,9 +101,11 @@ fn the_details_combine_the_other_calls() {
     ] {
         assert_eq!(details[part], get(&mut connection, path), "{part}");
     }
+
     for (part, path) in [("subscriptions", "clients/dev/subscriptions"), ("refusals", "refusals")] {
         assert_eq!(details[part], get(&mut connection, path)[part], "{part}");
     }
+
     assert_eq!(
         details["connection"],
         json!({"node": "n4", "address": "10.0.0.1:2", "username": "ann", "protocol_version": 5, "keep_alive": 60,
@@ -108,6 +118,7 @@ fn the_details_combine_the_other_calls() {
             {"node": "2", "address": "10.0.0.1:2", "connected_at": 100, "disconnected_at": 150, "reason": "normal"},
         ])
     );
+
     assert_eq!(details["findings"][0]["cause"], "earlier_drops");
     assert_eq!(
         details["findings"][1],
@@ -120,11 +131,13 @@ fn the_details_combine_the_other_calls() {
 fn an_unknown_client_is_empty_and_a_failed_part_is_unavailable() {
     let (running, mut connection) = running_as(Role::Viewer);
     *running.world.controlled.lock().unwrap() = Err(ControlError::NoSession);
+
     let mut expected = json!({
         "client_id": "new", "presence": null, "connection": null, "session": null, "subscriptions": [], "will": null,
         "queue": null, "refusals": [], "connections": [], "findings": [], "unavailable": [],
     });
     assert_eq!(get(&mut connection, "clients/new/details"), expected);
+
     *running.world.controlled.lock().unwrap() = Err(ControlError::Unavailable { may_have_happened: false });
     *running.world.otherwise.lock().unwrap() = Err(StatusError::NoQuorum);
     expected["unavailable"] = json!(["presence", "session", "subscriptions", "will", "queue"]);
@@ -148,11 +161,13 @@ fn queued_payloads_are_truncated_and_text_stays_text() {
     let (running, mut connection) = running_as(Role::Viewer);
     let queue = [message("€".repeat(2000)), message(vec![0xff; 6000]), message([b'a', 0xe2]), message("last")];
     *running.world.diagnostics.queue.lock().unwrap() = queue.map(Arc::new).into();
+
     let queue = get(&mut connection, "sessions/dev/messages?limit=3");
     let [text, binary, short] = &queue["messages"].as_array().unwrap()[..] else { panic!("{queue}") };
     assert_eq!((&text["payload"], &text["bytes"]), (&json!("€".repeat(1365)), &json!(6000)));
     assert_eq!(binary["payload_base64"].as_str().unwrap().len(), 4096_usize.div_ceil(3) * 4);
     assert_eq!((&short["payload_base64"], &queue["total"]), (&json!("YeI="), &json!(4)));
+
     *running.world.controlled.lock().unwrap() = Err(ControlError::NoSession);
     let missing = connection.ask("GET", "/api/v1/sessions/dev/messages", GOOD);
     assert_eq!((missing.status(), missing.problem_code().as_str()), (404, "no_session"));
@@ -174,6 +189,7 @@ fn bad_input_and_clients_are_rejected() {
     ] {
         assert_eq!(status(path), 400, "{path}");
     }
+
     *running.world.role.lock().unwrap() = Role::Client;
     for path in ["refusals", "clients/a/details", "sessions/a/messages"] {
         assert_eq!(status(path), 403, "{path}");

@@ -65,8 +65,10 @@ fn each_kind_of_rule_is_compiled_under_a_new_revision() {
     ] {
         let before = definitions(&running).revision;
         rule["fleet"] = json!("trucks");
+
         let stored = parsed(&put(&mut admin, "alert-rules/r", &rule).body);
         assert_eq!(put(&mut admin, "alert-rules/r", &stored).status(), 200, "{stored}");
+
         let compiled = definitions(&running);
         assert_eq!((compiled.revision, compiled.rules[0].condition), (before + 1, condition));
         assert_eq!(compiled.rules[0].group, rule.get("group").is_some());
@@ -100,6 +102,7 @@ fn an_invalid_definition_is_rejected_with_its_field_and_limit() {
         let response = put(&mut admin, &format!("{kind}/x"), &body);
         assert!(response.status() >= 400 && response.body.contains(detail), "{detail}: {}", response.body);
     }
+
     let fleet = json!({"client_ids": ["*"]});
     for number in 1..FLEETS_MAX {
         assert_eq!(put(&mut admin, &format!("fleets/{number}"), &fleet).status(), 201);
@@ -111,6 +114,7 @@ fn an_invalid_definition_is_rejected_with_its_field_and_limit() {
 fn a_pattern_without_devices_and_a_mute_without_effect_get_warnings() {
     let (running, mut admin) = with_trucks();
     assert_eq!(get(&mut admin, "/api/v1/fleets/trucks").get("warnings"), None);
+
     running.world.fleets.unmatched.lock().client_ids.push(Pattern::parse("truk-*").unwrap());
     let mut warning = |path: &str, body: Value| parsed(&put(&mut admin, path, &body).body)["warnings"][0].to_string();
     let typo = warning("fleets/trucks", json!({"client_ids": ["truck-*", "truk-*"]}));
@@ -119,6 +123,7 @@ fn a_pattern_without_devices_and_a_mute_without_effect_get_warnings() {
     assert_eq!(warning("alert-rules/r", json!({"fleet": "new", "kind": "offline", "for_s": 1})), "null");
     assert!(warning("alert-mutes/m", json!({"fleet": "trucks", "rule": "r"})).contains("mutes_nothing"));
     assert!(warning("alert-mutes/m", json!({"fleet": "trucks", "client_id": "a*"})).contains("literal_wildcard"));
+
     for (mute, expected) in [
         (json!({"fleet": "trucks", "client_id_pattern": "b*"}), "null"),
         (json!({"fleet": "trucks", "client_id_pattern": "B*"}), "no_devices"),
@@ -135,10 +140,12 @@ fn an_expired_mute_is_not_listed_and_does_not_keep_its_fleet_in_use() {
     let (running, mut admin) = with_trucks();
     *running.world.role.lock().unwrap() = Role::Operator;
     assert_eq!(put(&mut admin, "alert-mutes/m", &json!({"fleet": "trucks", "expires_in_s": 2})).status(), 201);
+
     *running.world.role.lock().unwrap() = Role::Admin;
     let now = running.world.cluster.lock().unwrap().time();
     assert_eq!(definitions(&running).mutes[0].until_ms, Some(now.0 + 2000));
     assert_eq!(admin.ask("DELETE", "/api/v1/fleets/trucks", GOOD).status(), 409);
+
     adopt_format_8(&running, 2000);
     assert_eq!(get(&mut admin, "/api/v1/alert-mutes"), json!({"items": []}));
     assert_eq!(admin.ask("DELETE", "/api/v1/fleets/trucks", GOOD).status(), 204);
@@ -149,14 +156,17 @@ fn the_data_port_serves_the_same_queries_under_its_policies_and_quota() {
     let (running, mut admin) = with_trucks();
     let expected = QUERIES.map(|path| get(&mut admin, &format!("/api/v1{path}")));
     assert!(!running.world.calls().contains(&Call::Charge(1)));
+
     *running.world.role.lock().unwrap() = Role::Client;
     let mut backend = running.connect();
     for (path, expected) in QUERIES.into_iter().zip(expected) {
         assert_eq!(get(&mut backend, &format!("{path}?client_id=a")), expected);
         assert!(running.world.calls().contains(&Call::Charge(1)), "{path}");
     }
+
     *running.world.fleets.error.lock() = Some(StatusError::NoQuorum);
     assert_eq!(QUERIES.map(|path| backend.ask("GET", path, GOOD).status()), [503; 5]);
+
     *running.world.reads_events.lock().unwrap() = false;
     assert_eq!(QUERIES.map(|path| backend.ask("GET", path, GOOD).status()), [403; 5]);
     assert_eq!(QUERIES.map(|path| backend.ask("GET", path, "").status()), [401; 5]);
@@ -170,6 +180,7 @@ fn counts_and_alerts_have_their_totals() {
         "online_percent": 99.99, "alerts": 3, "muted_alerts": 1,
     });
     assert_eq!(get(&mut admin, "/api/v1/fleet-counts"), json!({"fleets": [trucks], "not_ready": ["new"]}));
+
     let page = get(&mut admin, "/api/v1/alerts?fleet=trucks&rule=down");
     assert_eq!(page["rules"], json!([{"rule": "down", "fleet": "trucks", "open": 3, "muted": 1}]));
     assert_eq!((page["alerts"][0]["since"].as_u64(), page["alerts"][0]["raised_at"].as_u64()), (Some(7), Some(1007)));
@@ -193,10 +204,12 @@ fn only_a_new_stream_of_a_fleet_that_is_known_not_to_exist_is_rejected() {
     let target = "/presence/events?kinds=alert_raised&fleet=typo";
     assert_eq!(admin.ask("GET", &format!("/api/v1{target}"), GOOD).problem_code(), "unknown_fleet");
     assert_eq!(running.connect().ask("GET", target, GOOD).problem_code(), "unknown_fleet");
+
     *running.world.fleets.error.lock() = Some(StatusError::NoQuorum);
     let mut stream = running.connect();
     stream.send(format!("GET {target} HTTP/1.1\r\nHost: x\r\n{GOOD}\r\n"));
     assert_eq!(stream.head().status(), 200);
+
     let first = stream.chunk().unwrap();
     let token = first.lines().find_map(|line| line.strip_prefix("id: ")).unwrap();
     *running.world.fleets.error.lock() = None;
@@ -210,10 +223,12 @@ fn a_list_continues_at_its_cursor_and_rejects_what_it_would_ignore() {
     let first = get(&mut backend, "/fleets/trucks/devices?offline_for_s=600&limit=2");
     let query = running.world.fleets.last_query.lock().clone();
     assert_eq!((query.offline_for_ms, query.order), (Some(600_000), DeviceOrder::Oldest));
+
     let cursor = first["cursor"].as_str().unwrap();
     let last = get(&mut backend, &format!("/fleets/trucks/devices?offline_for_s=600&cursor={cursor}"));
     assert_eq!((last["devices"][0]["client_id"].as_str(), last["total"].as_u64()), (Some(DEVICES[2]), Some(3)));
     assert!(last["cursor"].is_null());
+
     let other_list = format!("/fleets/trucks/flapping?cursor={cursor}");
     for (target, code) in [
         (other_list.as_str(), "bad_cursor"),
@@ -275,8 +290,10 @@ fn gauges_vanish_without_a_quorum_and_with_their_fleet() {
     assert!(text.contains("rollcall_fleet_devices{fleet=\"trucks\",state=\"offline\"} 3\n"), "{text}");
     assert!(text.contains("rollcall_fleet_alerts{fleet=\"trucks\",rule=\"down\",muted=\"false\"} 2\n"), "{text}");
     assert!(!text.contains("fleet=\"new\""));
+
     *running.world.fleets.error.lock() = Some(StatusError::NoQuorum);
     assert!(!scrape().contains("rollcall_fleet_"));
+
     *running.world.fleets.error.lock() = None;
     *running.world.fleets.exist.lock() = false;
     assert!(!scrape().contains("rollcall_fleet_"));

@@ -24,14 +24,17 @@ fn each_user_has_a_result_which_a_dry_run_predicts() {
         {"username": "no-hash", "password_hash": "hunter2"},
         {"username": "neither"},
     ]);
+
     let results = |report: &Value| -> Vec<Value> {
         report["users"].as_array().unwrap().iter().map(|user| user["result"].clone()).collect()
     };
+
     let predicted = post(&mut connection, "users", &json!({"users": users, "dry_run": true}));
     let first = post(&mut connection, "users", &json!({"users": users}));
     assert_eq!(first, predicted);
     assert_eq!(results(&first.1), ["created", "created", "exists", "invalid", "invalid", "invalid", "invalid"]);
     assert_eq!(first.1["users"][2], json!({"username": "root", "result": "exists", "role": "admin"}));
+
     let (_, second) = post(&mut connection, "users", &json!({"users": users}));
     assert_eq!(results(&second)[..3], ["unchanged", "exists", "exists"]);
     assert_eq!(running.world.cluster.lock().unwrap().access().audit().len(), 1);
@@ -51,6 +54,7 @@ fn a_policy_set_is_validated_as_a_whole_and_replaced_only_on_request() {
         assert!(status == 422 && problem["detail"].as_str().unwrap().starts_with("policies[1]"), "{problem}");
     }
     assert_eq!(post(&mut connection, "policies", &json!({"prefix": "def", "policies": []})).0, 422);
+
     for (topic, replace, dry_run, result) in [
         ("a", false, true, "created"),
         ("a", false, false, "created"),

@@ -65,6 +65,7 @@ fn a_trace_shows_packets_and_notices_and_is_audited() {
         topic: Some("a/b".into()),
         payload: Some("€".repeat(100).as_bytes()[..256].to_vec()),
     };
+
     let ack =
         TracedPacket { is_inbound: false, packet: "PUBACK".into(), topic: None, payload: None, ..publish.clone() };
     let source = running.world.diagnostics.traces.lock().unwrap().remove(0);
@@ -77,6 +78,7 @@ fn a_trace_shows_packets_and_notices_and_is_audited() {
     ] {
         source.blocking_send(event).unwrap();
     }
+
     assert_eq!(
         next_line(&mut stream),
         json!({"at": 5, "node": "n4", "client_id": "dev", "address": "10.0.0.1:2", "direction": "in",
@@ -87,6 +89,7 @@ fn a_trace_shows_packets_and_notices_and_is_audited() {
         json!({"at": 5, "node": "2", "client_id": "dev", "address": "10.0.0.1:2", "direction": "out",
                "packet": "PUBACK", "summary": "qos=0", "topic": null})
     );
+
     for (notice, text) in [("dropped", "12"), ("unanswered", "n4")] {
         let line = next_line(&mut stream);
         assert!(line["notice"] == notice && line["message"].as_str().unwrap().contains(text), "{line}");
@@ -107,8 +110,10 @@ fn a_subscription_shows_messages_and_heartbeats_until_the_caller_disconnects() {
     let mut stream = open(&running, SUBSCRIBE);
     assert!(running.world.calls().contains(&Call::LiveSubscription("a/#".into(), QoS::AtLeastOnce)));
     assert_eq!(last_audit_record(&mut admin), ["user0", "subscribe", "(live subscription)", "a/#"]);
+
     let source = running.world.diagnostics.subscriptions.lock().unwrap().remove(0);
     source.blocking_send(LiveEvent::Item(message([0xff]))).unwrap();
+
     let line = next_line(&mut stream);
     let at = line["at"].as_u64().unwrap();
     assert_eq!(
@@ -116,6 +121,7 @@ fn a_subscription_shows_messages_and_heartbeats_until_the_caller_disconnects() {
         json!({"at": at, "topic": "a/b", "payload_base64": "/w==", "qos": 1, "retain": false, "properties": {}})
     );
     assert_eq!(stream.chunk().as_deref(), Some("\n"));
+
     drop(stream);
     await_stopped(&running, &source);
 }
@@ -136,12 +142,14 @@ fn no_message_follows_the_loss_of_access() {
         |world| *world.blocked.lock().unwrap() = true,
         World::forget_credentials,
     ];
+
     for lose_access in losses {
         let (running, _admin) = running_as(Role::Operator);
         let mut stream = open(&running, SUBSCRIBE);
         lose_access(&running.world);
         running.world.access_version.fetch_add(1, Ordering::SeqCst);
         let source = running.world.diagnostics.subscriptions.lock().unwrap().remove(0);
+
         // A heartbeat may already have ended the stream.
         let _sent = source.blocking_send(LiveEvent::Item(message("secret")));
         assert_ends(&mut stream, "credentials");
@@ -212,6 +220,7 @@ fn a_rejected_request_starts_nothing() {
     for target in [TRACE, SUBSCRIBE] {
         assert_eq!(admin.ask("GET", target, GOOD).problem_code(), "role_too_low");
     }
+
     *running.world.role.lock().unwrap() = Role::Operator;
     for (target, hint) in [
         ("trace", "client_id, topic or both"),
@@ -230,6 +239,7 @@ fn a_rejected_request_starts_nothing() {
         assert!(answer.status() == 400 && answer.body.contains(hint), "{target}: {answer:?}");
     }
     assert_eq!(admin.ask("HEAD", TRACE, GOOD).status(), 200);
+
     *running.world.cut_off.lock().unwrap() = true;
     assert_eq!(admin.ask("GET", TRACE, GOOD).problem_code(), "no_quorum", "the audit record comes first");
     assert!(!running.world.calls().iter().any(|call| matches!(call, Call::Trace(_) | Call::LiveSubscription(..))));

@@ -15,6 +15,7 @@ fn an_operator_starts_one_rebalance_at_a_time() {
         "state": "running", "reason": null, "started_at": 1, "coordinator": "n4", "rate": 100,
         "include_clean_sessions": false, "disconnected": 3, "reconnected": 2,
     });
+
     assert_eq!((started.status(), &parsed(&started.body)["rebalance"]), (202, &expected), "{}", started.body);
     assert_eq!(connection.put("POST", PATH, GOOD, "{}").problem_code(), "rebalance_running");
     assert_eq!(connection.ask("DELETE", PATH, GOOD).status(), 200);
@@ -27,6 +28,7 @@ fn bad_bodies_and_viewers_start_nothing() {
     for body in [r#"{"rate":0}"#, r#"{"rate":1001}"#, r#"{"rate":-1}"#, r#"{"rat":1}"#] {
         assert_eq!(connection.put("POST", PATH, GOOD, body).status(), 400, "{body}");
     }
+
     *running.world.role.lock().unwrap() = Role::Viewer;
     assert_eq!(connection.put("POST", PATH, GOOD, "{}").status(), 403);
     assert_eq!(connection.ask("DELETE", PATH, GOOD).status(), 403);

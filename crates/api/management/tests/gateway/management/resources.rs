@@ -29,6 +29,7 @@ pub(super) fn with_format(version: u8) -> (Running, Connection) {
         let at = state.time();
         state.apply(index, ClusterCommand { at, change });
     }
+
     (running, connection)
 }
 
@@ -43,14 +44,18 @@ fn assert_described(value: &Value, schema: &Value, path: &str) {
         Value::Array(_) => "array",
         Value::Object(_) => "object",
     };
+
     let mut variants = schema["oneOf"].as_array().into_iter().flatten();
     if let Some(variant) = variants.find(|one| one["title"].is_string() && one["title"] == value["type"]) {
         return assert_described(value, variant, path);
     }
+
     assert!(schema["type"].to_string().contains(name) || schema["oneOf"].is_array(), "{path}: {name} in {schema}");
+
     for (field, value) in value.as_object().into_iter().flatten().filter(|_| schema["properties"].is_object()) {
         assert_described(value, &schema["properties"][field], &format!("{path}.{field}"));
     }
+
     value.as_array().into_iter().flatten().for_each(|item| assert_described(item, &schema["items"], path));
 }
 
@@ -86,15 +91,18 @@ fn a_resource_is_created_with_its_defaults_read_put_back_unchanged_and_deleted()
     let created = connection.put("PUT", path, GOOD, &format!("\u{feff}{BODY}"));
     let rule = parsed(&created.body);
     assert_eq!((created.status(), &rule["name"], &rule["enabled"]), (201, &json!("规则.1"), &json!(true)));
+
     let read = connection.ask("GET", path, GOOD);
     let again = connection.put("PUT", path, GOOD, &read.body);
     assert_eq!((again.status(), again.header("etag"), &again.body), (200, created.header("etag"), &created.body));
     assert_eq!(parsed(&connection.ask("GET", "/api/v1/enhancement-rules", GOOD).body), json!({"items": [rule]}));
     assert_eq!(connection.ask("DELETE", path, GOOD).status(), 204);
+
     for method in ["GET", "DELETE"] {
         let gone = connection.ask(method, path, GOOD);
         assert_eq!((gone.status(), gone.problem_code().as_str()), (404, "unknown_resource"));
     }
+
     let audit = parsed(&connection.ask("GET", "/api/v1/audit", GOOD).body);
     let actions: Vec<_> = audit["audit"].as_array().unwrap().iter().map(|record| &record["action"]).collect();
     assert_eq!(actions, ["delete_resource", "put_resource"]);
@@ -106,6 +114,7 @@ fn a_stale_etag_fails_a_write() {
     let only_new = format!("{GOOD}If-None-Match: *\r\n");
     let created = connection.put("PUT", RULE, &only_new, BODY);
     assert_eq!(connection.put("PUT", RULE, &only_new, BODY).status(), 412);
+
     let first = format!("{GOOD}If-Match: {}\r\n", created.header("etag").unwrap());
     assert_eq!(connection.put("PUT", RULE, &first, &BODY.replace("60", "61")).status(), 200);
     assert_eq!(connection.put("PUT", RULE, &first, BODY).status(), 412);
@@ -149,6 +158,7 @@ fn an_error_names_the_field_the_problem_and_the_position() {
         ("/api/v1/enhancement-rules/%2E%2E", BODY, 422, &["name: must not consist only of dots"]),
         ("/api/v1/auto-subscription-rules/a", condition, 422, &["subscriptions[0].where: ", "position"]),
     ];
+
     for (path, body, status, parts) in cases {
         let response = connection.put("PUT", path, GOOD, body);
         let code = if status == 400 { "bad_json" } else { "invalid_resource" };

@@ -36,6 +36,7 @@ fn operations(document: &Value) -> Vec<(String, String, &Value)> {
             found.push((method.to_uppercase(), path.join("/"), operation));
         }
     }
+
     found
 }
 
@@ -65,12 +66,14 @@ impl Access {
         for (role, fleet) in ROLES.into_iter().flat_map(|role| [(role, None), (role, Some("trucks"))]) {
             for scope in Scope::ALL.map(Some).into_iter().chain([None]) {
                 set_token(running, role, scope, fleet);
+
                 let lacks_scope = scope.is_some_and(|scope| !self.scopes.contains(&scope));
                 let causes = [lacks_scope, fleet.is_some() && !self.serves_fleets, role < self.role];
                 let expected = causes.iter().position(|applies| *applies).map(|index| DENIALS[index]);
                 let answer = send();
                 let denial = DENIALS.into_iter().find(|code| answer.status() == 403 && answer.problem_code() == *code);
                 assert_eq!(denial, expected, "{route} as {role:?} with {scope:?} and {fleet:?}: {answer:?}");
+
                 if lacks_scope && let Some(needed) = self.scopes.first() {
                     assert!(answer.body.contains(&format!("scope {}", needed.name())), "{route}: {answer:?}");
                 }
@@ -85,6 +88,7 @@ fn every_management_route_checks_every_role_scope_and_fleet_limit() {
     let document = management_document(&running);
     let operations = operations(&document);
     assert!(operations.len() > 150);
+
     for (method, path, operation) in operations {
         // The precondition stops an authorized write before it changes anything.
         let headers = if method == "GET" { TOKEN.to_owned() } else { format!("{TOKEN}If-Match: \"0\"\r\n") };
@@ -99,6 +103,7 @@ fn every_data_route_checks_every_role_scope_and_fleet_limit() {
     let document = parsed(&running.connect().ask("GET", "/openapi.json", "").body);
     let operations = operations(&document);
     assert!(operations.len() > 10);
+
     for (method, path, _) in operations {
         let route = Route::from_path(&path).unwrap();
         let (role, scopes) = match route {
@@ -162,6 +167,7 @@ fn scopes_hide_payloads_quoted_errors_and_secret_urls() {
     running.world.wills.lock().unwrap().insert("dev".into(), will);
     *running.world.diagnostics.queue.lock().unwrap() = vec![Arc::new(message("s3cret"))];
     assert_eq!(admin.put("PUT", "/api/v1/sinks/s", GOOD, r#"{"type":"http","url":"http://h/s3cret"}"#).status(), 201);
+
     let setup = json!({
         "rule": {"fleet": "f", "kind": "offline", "for_s": 600},
         "fleet": {"client_ids": ["*"]},
@@ -169,8 +175,10 @@ fn scopes_hide_payloads_quoted_errors_and_secret_urls() {
     });
     assert_eq!(admin.put("PUT", "/api/v1/alert-rules/a/setup", GOOD, &setup.to_string()).status(), 200);
     assert_eq!(admin.post("/api/v1/alert-rules/a/test", GOOD, "").status(), 422);
+
     let audit = admin.ask("GET", "/api/v1/audit", GOOD).body;
     assert!(audit.contains("test_connection") && !audit.contains("s3cret"), "{audit}");
+
     for (path, text) in [
         ("alert-webhooks", "s3cret"),
         ("clients/dev/details", "s3cret"),
@@ -184,9 +192,11 @@ fn scopes_hide_payloads_quoted_errors_and_secret_urls() {
             assert_eq!((answer.status(), answer.body.contains(text)), (200, scope.is_none()), "{path}: {answer:?}");
         }
     }
+
     set_token(&running, Role::Admin, Some(Scope::Plan), None);
     let export = admin.ask("GET", "/api/v1/manifest", TOKEN);
     assert!(export.status() == 200 && !export.body.contains("s3cret"), "{export:?}");
+
     let guess = r#"{"users":[{"username":"user0","password":"p"}]}"#;
     assert_eq!(admin.post("/api/v1/manifest/password-checks", TOKEN, guess).problem_code(), "missing_scope");
 }
@@ -206,8 +216,10 @@ fn a_token_lists_only_what_it_can_use() {
         let answer = create(&mut admin, &body);
         assert!(answer.status() == 422 && answer.body.contains(error), "{answer:?}");
     }
+
     *running.world.fleets.exist.lock() = true;
     assert_eq!(admin.put("PUT", "/api/v1/fleets/trucks", GOOD, r#"{"client_ids":["truck-*"]}"#).status(), 201);
+
     let issued = parsed(&create(&mut admin, &valid).body);
     assert_eq!((&issued["scopes"], &issued["fleets"]), (&valid["scopes"], &valid["fleets"]));
 }

@@ -17,6 +17,7 @@ fn a_viewer_reads_the_load_and_its_history() {
         since_ms: 5000,
         range_s: 3600
     })));
+
     let totals = json!({
         "online": 7, "sessions": 0, "subscriptions": 0, "queued_messages": 0, "received_per_second": 1.5,
         "sent_per_second": 0.0, "dropped_per_second": 0.0, "connects_per_second": 0.0, "refused_per_second": 0.0,
@@ -24,6 +25,7 @@ fn a_viewer_reads_the_load_and_its_history() {
     });
     let mut node = totals.clone();
     let mut point = totals.clone();
+
     node["node"] = json!("n4");
     point["at"] = json!(10_000);
     assert_eq!(
@@ -44,6 +46,7 @@ fn bad_parameters_and_clients_are_rejected() {
         let answer = connection.ask("GET", &format!("/api/v1/stats?{query}"), GOOD);
         assert_eq!((answer.status(), answer.problem_code().as_str()), (400, code), "{query}");
     }
+
     *running.world.role.lock().unwrap() = Role::Client;
     assert_eq!(connection.ask("GET", "/api/v1/stats", GOOD).status(), 403);
 }

@@ -33,6 +33,7 @@ fn limit_to(running: &Running, fleets: &[&str]) {
 fn two_fleets() -> Running {
     let (running, mut admin) = with_format(8);
     *running.world.fleets.exist.lock() = true;
+
     for (client_id, fleet) in [INSIDE, OUTSIDE] {
         for (kind, body) in [
             ("fleets", json!({"client_ids": [client_id]})),
@@ -43,10 +44,12 @@ fn two_fleets() -> Running {
             assert_eq!(stored.status(), 201, "{stored:?}");
         }
     }
+
     for id in DEVICES.into_iter().chain([OUTSIDER]) {
         running.world.answers.lock().unwrap().insert(id.to_owned(), Ok(online()));
         running.world.known_clients.lock().unwrap().insert(id.to_owned(), known(id));
     }
+
     *running.world.bearer.lock().unwrap() = Some(("rct_t_s".into(), Role::Admin));
     limit_to(&running, &["trucks"]);
     running
@@ -64,6 +67,7 @@ fn requests(port: SocketAddr, document: &str) -> Vec<(String, String)> {
                 "/keep-alive" => "interval=60&client-id={id}",
                 _ => "",
             };
+
             let parameters = operation["parameters"].as_array().into_iter().flatten();
             let optional =
                 parameters.filter(|one| one["in"] == "query").filter_map(|one| match one["name"].as_str()? {
@@ -74,12 +78,14 @@ fn requests(port: SocketAddr, document: &str) -> Vec<(String, String)> {
                     "fleet" => Some("fleet={name}"),
                     _ => None,
                 });
+
             for query in optional.chain([""]) {
                 let target = format!("{path}?{}", format!("{required}&{query}").trim_matches('&'));
                 requests.push((method.to_uppercase(), target.trim_end_matches('?').to_owned()));
             }
         }
     }
+
     requests
 }
 
@@ -89,6 +95,7 @@ fn send(port: SocketAddr, header: &str, (method, target): &(String, String), (id
         "POST" | "PUT" => json!({"topic": "t"}).to_string(),
         _ => String::new(),
     };
+
     let target = target.replace("{id}", id).replace("{client_id}", id).replace("{name}", fleet).replace(['{', '}'], "");
     let mut connection = Connection::open(port);
     if body.is_empty() {
@@ -111,6 +118,7 @@ fn assert_all_routes_hide(port: SocketAddr, document: &str, header: &str) -> Vec
         };
         assert_eq!(comparable(&outside), comparable(&missing), "{request:?}");
         assert!(!inside.body.contains(OUTSIDER) && !inside.body.contains("\"new\""), "{request:?}: {inside:?}");
+
         let path = request.1.split('?').next().unwrap();
         if inside.status() == 200 {
             if ["{id}", "{client_id}", "{name}", "/client-ids/", "/keep-alive"].iter().any(|part| path.contains(*part))
@@ -120,6 +128,7 @@ fn assert_all_routes_hide(port: SocketAddr, document: &str, header: &str) -> Vec
             served.push(format!("{} {}", request.0, request.1));
         }
     }
+
     served
 }
 
@@ -145,10 +154,12 @@ fn no_route_tells_a_device_or_fleet_outside_from_one_that_does_not_exist() {
     let data = assert_all_routes_hide(ports.http.unwrap(), "/openapi.json", TOKEN);
     let admin = assert_all_routes_hide(ports.admin.unwrap(), "/api/v1/openapi.json", TOKEN);
     let admin: Vec<String> = admin.iter().map(|request| request.replace("/api/v1", "")).collect();
+
     for served in [&data, &admin] {
         assert_includes(served, &["GET /clients", "GET /presence/events", "GET /alerts", "GET /fleet-counts"]);
         assert_includes(served, &["GET /fleets/{name}/counts", "GET /fleets/{name}/devices"]);
     }
+
     assert_includes(&data, ABOUT_ONE_CLIENT);
     assert_includes(&admin, &["GET /clients/{client_id}", "GET /clients/{client_id}/fleets", "GET /fleets/{name}"]);
     assert_includes(&admin, &["POST /clients/{client_id}/call", "GET /alert-rules", "GET /alert-mutes/{name}"]);
@@ -194,11 +205,14 @@ fn a_stream_follows_the_fleets_of_its_token_and_ends_if_membership_is_unknown() 
     let running = two_fleets();
     let mut connection = running.connect();
     assert_eq!(connection.ask("GET", "/presence/events", TOKEN).status(), 200);
+
     running.world.feeds.apply(0, &[(OUTSIDER, None), ("truck-1", None)]);
     assert!(!connection.read_past("truck-1").contains(OUTSIDER));
+
     limit_to(&running, &["new"]);
     running.world.feeds.apply(0, &[("truck-2", None), (OUTSIDER, None)]);
     assert!(!connection.read_past(OUTSIDER).contains("truck-2"));
+
     *running.world.fleets.error.lock() = Some(StatusError::NoQuorum);
     running.world.feeds.apply(0, &[("truck-3", None)]);
     assert!(!connection.read_past("no_quorum").contains("truck-3"));

@@ -117,8 +117,10 @@ impl<'a> StatusTable<'a> {
             }
             transaction.roll_back().await?;
         }
+
         let Tables { mapping, positions } = Tables::open(transaction, self.settings).await?;
         transaction.begin([]).await?;
+
         let layout = Layout::read(transaction, mapping, self.settings).await?;
         Ok(self.open.insert(OpenTable { layout, positions: positions.name }))
     }
@@ -149,17 +151,20 @@ impl<'a> StatusTable<'a> {
                 "SELECT max(updated_at) AS time FROM {positions} WHERE position->>'oid' = to_regclass($2)::oid::text \
                  AND split_part(stream, '/', 1) <> $1 AND abs(extract(epoch FROM now() - updated_at)) < {WRITER_TIMEOUT_S}"
             );
+
             // Nodes of release 0.4 keep further fields in this row.
             let write = format!(
                 "INSERT INTO {positions} AS p (stream, position, updated_at) \
                  VALUES ($1, jsonb_build_object('oid', to_regclass($2)::oid::text), now()) \
                  ON CONFLICT (stream) DO UPDATE SET position = p.position || excluded.position, updated_at = now()"
             );
+
             let table = &layout.mapping.table.name;
             let mut statements = vec![statement(&read, [&cluster_id, table])];
             statements.extend(announces.then(|| statement(&write, [&key, table])));
             Ok(transaction.query(&statements).await?[0].get(0, "time").map(str::to_owned))
         };
+
         let result = work.await;
         self.end(transaction, result).await
     }
@@ -169,6 +174,7 @@ impl<'a> StatusTable<'a> {
         if expected.records.is_empty() {
             return Ok(Vec::new());
         }
+
         let database = self.database.clone();
         let _turn = database.check_turn().await;
         let mut transaction = database.transaction(timeout_of(self.settings)).await?;
@@ -182,11 +188,14 @@ impl<'a> StatusTable<'a> {
                     Err(reason) => states[index] = RowState::Invalid(reason),
                 }
             }
+
             for (index, state) in read_states(&mut transaction, layout, expected, &rows, false).await? {
                 states[index] = state;
             }
+
             Ok(states)
         };
+
         let result = work.await;
         self.end(transaction, result).await
     }
@@ -210,6 +219,7 @@ impl<'a> StatusTable<'a> {
             };
             let mut rows: Vec<_> = suspects.iter().filter_map(row).collect();
             let locked = read_states(&mut transaction, layout, expected, &rows, true).await?;
+
             let current = current.await;
             rows.retain(|Row { index, .. }| {
                 let is_wrong = match locked.get(index) {
@@ -218,11 +228,13 @@ impl<'a> StatusTable<'a> {
                 };
                 is_wrong && current.contains(index)
             });
+
             // A missing row has no lock, so an event that has inserted it meanwhile must win.
             let existing = |row: &Row| if locked.contains_key(&row.index) { Existing::Update } else { Existing::Keep };
             let writes: Vec<_> =
                 rows.iter().map(|row| insert::upsert(&layout.mapping, &[row], existing(row))).collect();
             let results = write_each(&mut transaction, writes).await?;
+
             let mut repairs = Repairs::default();
             let after = read_states(&mut transaction, layout, expected, &rows, false).await?;
             for (row, result) in rows.iter().zip(results) {
@@ -233,8 +245,10 @@ impl<'a> StatusTable<'a> {
                     (Some(_), _) => repairs.failure = Some(NOT_KEPT.to_owned()),
                 }
             }
+
             Ok(repairs)
         };
+
         let result = work.await;
         self.end(transaction, result).await
     }
@@ -255,6 +269,7 @@ impl<'a> StatusTable<'a> {
                 next: text(SCANNED_ROWS_MAX - 1, "key"),
             })
         };
+
         let result = work.await;
         self.end(transaction, result).await
     }
@@ -282,6 +297,7 @@ impl<'a> StatusTable<'a> {
                     );
                 }
             }
+
             let mut repairs = Repairs::default();
             for result in write_each(&mut transaction, writes).await? {
                 match repairs.note(result) {
@@ -290,8 +306,10 @@ impl<'a> StatusTable<'a> {
                     Some(false) => repairs.failure = Some(NOT_KEPT.to_owned()),
                 }
             }
+
             Ok(repairs)
         };
+
         let result = work.await;
         self.end(transaction, result).await
     }
@@ -320,6 +338,7 @@ async fn read_states(
             }
         }
     }
+
     Ok(states)
 }
 
@@ -336,6 +355,7 @@ async fn write_each(
 ) -> Result<Vec<Result<Rows, ServerError>>, Error> {
     let wait = transaction.lock_timeout(REPAIR_LOCK_TIMEOUT);
     transaction.query(&[wait, "SET CONSTRAINTS ALL IMMEDIATE".into(), "SAVEPOINT repair".into()]).await?;
+
     match transaction.query(&writes).await {
         Err(Error::Server(error)) if may_be_due_to_row(&error) => {
             transaction.query(&["ROLLBACK TO repair".into()]).await?;

@@ -44,6 +44,7 @@ impl Layout {
         let (&[key], Some(online)) = (mapping.key.as_slice(), online) else {
             return Err("the sink must write the columns of upsert_key and online_column".into());
         };
+
         let MappedColumn { sql_name, column, .. } = &mapping.columns[key];
         let index = transaction.query(&[statement(KEY_INDEX, [&mapping.table.name, &column.name])]).await?.remove(0);
         let indexed_key = format!("t.{sql_name}{}", index.get(0, "collation").unwrap_or_default());
@@ -101,13 +102,16 @@ impl Layout {
                 Some(text) => (format!("v{column}"), json!(text)),
                 None => (format!("any{column}"), json!(true)),
             }));
+
             object
         };
+
         let mut definitions = String::new();
         let mut differs = "false".to_owned();
         for index in columns {
             let mapped = &self.mapping.columns[*index];
             let _ = write!(definitions, ", v{index} text, any{index} boolean");
+
             // Not every type has an equality operator.
             let test = format!(
                 "t.{}::text IS DISTINCT FROM {}::text",
@@ -116,9 +120,11 @@ impl Layout {
             );
             let _ = write!(differs, " OR CASE WHEN e.any{index} THEN false ELSE {test} END");
         }
+
         let table = &self.mapping.table.name;
         let MappedColumn { sql_name: key, column, .. } = self.key_column();
         let is_row = self.key_test("=", &self.cast(self.key_column(), "e.k"));
+
         // A cast alone would truncate a long key.
         let key_type = column.sql_type.as_deref().unwrap_or("text");
         let lock = if locks { "FOR NO KEY UPDATE SKIP LOCKED" } else { "" };
@@ -127,6 +133,7 @@ impl Layout {
             "SELECT e.n, found.* FROM json_to_recordset($1) e(n int, k {key_type}{definitions}), LATERAL (\
              SELECT t.{key}::text AS key, {differs} AS differs FROM {table} t WHERE {is_row} LIMIT 1 {lock}) found"
         );
+
         Statement::new(sql, vec![Some(serde_json::Value::from_iter(rows.iter().map(object)).to_string())])
     }
 
@@ -144,6 +151,7 @@ impl Layout {
     pub(super) fn scan(&self, after: Option<&str>, limit: usize) -> Statement {
         let key = &self.key_column().sql_name;
         let online = &self.mapping.columns[self.online].sql_name;
+
         let table = &self.mapping.table.name;
         let order = &self.indexed_key;
         let condition = if after.is_some() { self.key_test(">", "$1") } else { format!("t.{key} IS NOT NULL") };
@@ -152,6 +160,7 @@ impl Layout {
              THEN {} END AS fingerprint FROM {table} t WHERE {condition} ORDER BY {order} LIMIT {limit}",
             self.fingerprint()
         );
+
         Statement::new(sql, Vec::from_iter(after.map(|key| Some(key.to_owned()))))
     }
 
@@ -170,9 +179,11 @@ impl Layout {
         let columns = &self.mapping.columns;
         let mut cells = cells.unwrap_or_else(|| vec![None; columns.len()]);
         cells[self.key] = None;
+
         if matches!(cells[self.online], None | Some(Parameter::Null)) {
             cells[self.online] = columns[self.online].column.value_type.convert(&Value::Json("false".into())).ok();
         }
+
         let mut updates = Vec::new();
         let mut parameters = vec![Parameter::Text(key.to_owned())];
         for (mapped, cell) in columns.iter().zip(cells) {
@@ -181,6 +192,7 @@ impl Layout {
                 updates.push(format!("{} = ${}", mapped.sql_name, parameters.len()));
             }
         }
+
         let table = &self.mapping.table.name;
         let is_row = self.key_test("=", "$1");
         Statement::with_parameters(format!("UPDATE {table} t SET {} WHERE {is_row}", updates.join(",")), parameters)

@@ -45,6 +45,7 @@ pub(crate) fn record(sequence: u64, topic: &str, key: &str, payload: impl Into<V
         retain: false,
         properties: MessageProperties::default(),
     };
+
     let record = Record {
         id: MessageId::new(TIME_MS, 1, sequence),
         client_id: ClientId::new("device").unwrap(),
@@ -52,6 +53,7 @@ pub(crate) fn record(sequence: u64, topic: &str, key: &str, payload: impl Into<V
         address: "127.0.0.1".into(),
         message: Arc::new(message),
     };
+
     SinkRecord {
         stream: "s".into(),
         sequence,

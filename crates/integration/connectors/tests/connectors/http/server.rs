@@ -79,6 +79,7 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let requests = Log::default();
+
         let mut task = JoinSet::new();
         let log = requests.clone();
         task.spawn(async move {
@@ -95,6 +96,7 @@ impl Server {
                 });
             }
         });
+
         Server { port, requests, _task: task }
     }
 
@@ -113,19 +115,24 @@ async fn serve(socket: impl AsyncRead + AsyncWrite + Unpin, handler: Arc<Handler
         if !first.is_ascii_uppercase() {
             return socket.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         }
+
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") && socket.read_line(&mut head).await? > 0 {}
+
         let pairs = head.lines().filter_map(|line| line.split_once(": "));
         let headers: BTreeMap<_, _> = pairs.map(|(name, value)| (name.to_lowercase(), value.to_owned())).collect();
         let mut body = vec![0; headers.get("content-length").map_or(0, |length| length.parse().unwrap())];
         socket.read_exact(&mut body).await?;
+
         let request = Request { line: head.lines().next().unwrap().to_owned(), headers, body };
         let status = handler(&request);
         log.lock().unwrap().push(request);
+
         if status != SILENCE {
             socket.write_all(format!("HTTP/1.1 {status}\r\ncontent-length: 11\r\n\r\nbad hunter2").as_bytes()).await?;
             socket.flush().await?;
         }
     }
+
     Ok(())
 }

@@ -36,6 +36,7 @@ async fn both_directions_share_a_connection_that_has_no_echo_and_survives_a_conn
         let Some(broker) = Mosquitto::open() else { return };
         let (client, mut outgoing, mut incoming) = bridge(broker.port, version).await;
         assert_eq!(outgoing.send(&numbered("t/a", 50)).await, delivered(50));
+
         super::source(broker.port, "edge", json!({"client_id": "gate"})).check().await.unwrap();
         let mut other = sink(broker.port, json!({"client_id": "gate", "exact_client_id": true}));
         assert_eq!(other.send(&[record(0, "t/a", "k", "remote")]).await, delivered(1));
@@ -65,8 +66,10 @@ async fn a_blocked_source_does_not_stop_the_sink_and_loses_nothing() {
     let large: Vec<_> = (0..12).map(|number| record(number, "t/a", "k", vec![number as u8; 1 << 20])).collect();
     assert_eq!(sink(broker.port, json!({})).send(&large).await, delivered(12));
     assert_eq!(outgoing.send(&numbered("u", 2)).await, delivered(2));
+
     let mut received = take(&mut incoming, 8).await;
     assert!(incoming.receive().await.unwrap_err().message.contains("the source was blocked"));
+
     let mut incoming = mqtt::source_with_client(&settings(url(broker.port), json!({"filters": ["t/#"]})), client);
     while received.last().unwrap().payload[0] != 11 {
         received.extend(take(&mut incoming, 1).await);
@@ -83,10 +86,12 @@ async fn a_sink_keeps_its_client_id_and_reports_its_state() {
         "client_id": "gate", "exact_client_id": true, "notification": {"topic": "t/gate/state"}, "resend_retained": true,
         "prefixes": [{"filter": "up/#", "remove": "up/", "add": "t/gate/"}],
     });
+
     let outgoing = settings(url(broker.port), more);
     let client = Client::for_sink(&outgoing, context("here"));
     let live = [retained("up/a", "k", "new")];
     assert_eq!(mqtt::sink_with_client(&outgoing, client.clone()).send(&live).await, delivered(1));
+
     let stored = [retained("up/a", "k", "old"), retained("up/b", "k", "stored")];
     assert_eq!(mqtt::retained_sink(&outgoing, client).send(&stored).await, delivered(2));
     assert_eq!(payloads(&take(&mut reader, 4).await), ["1", "new", "stored", "0"]);
@@ -101,6 +106,7 @@ async fn an_expired_message_is_dropped_and_another_carries_its_remaining_time() 
         record.received_at = received_ago(100);
         message(record).properties.expiry_s = Some(expiry_s);
     }
+
     let outcome = sink(broker.port, json!({})).send(&batch).await;
     assert_eq!(outcome.records, [RecordOutcome::Expired, RecordOutcome::Delivered]);
     assert!(matches!(take(&mut reader, 1).await[0].properties.expiry_s, Some(400..=500)));
@@ -121,6 +127,7 @@ async fn a_message_on_which_the_broker_closes_is_refused_alone() {
     let batch = [retained("t/a", "k", "state"), record(1, "t/b", "k", "event")];
     let mut keeping = sink(broker.port, json!({"version": "3.1.1"}));
     assert_waits(&keeping.send(&batch).await, "closed the connection");
+
     let outcome = keeping.send(&batch).await;
     assert!(matches!(outcome.records[0], RecordOutcome::Refused(_)) && outcome.error.is_none(), "{outcome:?}");
     assert_eq!(keeping.send(&batch[1..]).await, delivered(1));
@@ -142,9 +149,11 @@ async fn only_a_message_that_returns_through_the_brokers_own_bridge_is_stopped_o
             let mut copy = record(round, "t/a", "k", "same");
             copy.received_at = received_ago(0);
             copy.record.address = address.into();
+
             if round >= first_bridged {
                 message(&mut copy).properties.user.push((VIA_PROPERTY.into(), VIA_MQTT_3_BRIDGE.into()));
             }
+
             let outcome = sink.send(&[copy]).await;
             let is_rejected = !outcome.rejected().is_empty();
             found = found.or((outcome != delivered(1)).then_some((round, is_rejected)));
@@ -166,6 +175,7 @@ async fn a_loop_is_paused_although_rules_change_its_payload() {
         message(&mut copy).properties.user.push((VIA_PROPERTY.into(), VIA_MQTT_3_BRIDGE.into()));
         BridgedPayload::new(round.to_string().as_bytes()).write(message(&mut copy));
         assert!(copy.user_properties().all(|(name, _)| !name.contains(BridgedPayload::PROPERTY)));
+
         if sink.send(&[copy]).await != delivered(1) {
             paused = Some(round);
             break;

@@ -30,10 +30,12 @@ impl Mosquitto {
                 env::var_os("ROLLCALL_SCENARIOS_ALL").is_none(),
                 "{test} needs mosquitto, and ROLLCALL_SCENARIOS_ALL is set"
             );
+
             // The test runner captures the printing macros, but not the handle.
             drop(writeln!(io::stderr(), "\n*** LEFT OUT: {test}: needs mosquitto ***\n"));
             return None;
         }
+
         let folder = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let path = folder.path().join(name);
@@ -42,6 +44,7 @@ impl Mosquitto {
                 assert!(Command::new("mosquitto_passwd").arg("-U").arg(path).output().unwrap().status.success());
             }
         }
+
         let config = config.replace("{dir}", folder.path().to_str().unwrap());
         let started = (0..START_ATTEMPTS_MAX).find_map(|_| {
             let port = closed_port().1;
@@ -50,6 +53,7 @@ impl Mosquitto {
             fs::write(folder.path().join("config"), text).unwrap();
             Some((port, run(&folder)?))
         });
+
         let (port, child) = started.expect("mosquitto did not start");
         Some(Mosquitto { port, child, folder })
     }
@@ -84,6 +88,7 @@ fn run(folder: &TempDir) -> Option<Child> {
         child.wait().unwrap();
         return None;
     }
+
     thread::spawn(move || log.for_each(|line| println!("{line}")));
     Some(child)
 }

@@ -49,6 +49,7 @@ impl Peer {
                 Err(Error::InsufficientBytes(_)) => {}
                 packet => return Some(packet.unwrap()),
             }
+
             timeout(READ_TIMEOUT, self.socket.read_buf(&mut self.input))
                 .await
                 .unwrap()
@@ -90,10 +91,12 @@ async fn a_refused_message_is_not_overtaken_and_other_topics_are_not_sent_twice(
         assert_eq!(outcome.records[1..], [RecordOutcome::Delivered, RecordOutcome::Unsettled]);
         assert_eq!(sink.send(&[batch[0].clone(), batch[2].clone()]).await, delivered(2));
     };
+
     join!(client, async {
         let mut peer = Peer::accept(&listener, &[]).await;
         let first = peer.expect_publish("a0").await;
         let second = peer.expect_publish("b0").await;
+
         peer.puback(&first, 0x97).await;
         peer.puback(&second, 0).await;
         peer.answer("a0", 0).await;
@@ -114,15 +117,18 @@ async fn without_strict_order_the_window_is_receive_maximum_and_a_refusal_repeat
         let outcome = sink.send(&batch).await;
         assert_eq!((outcome.settled(), rejected(&outcome), outcome.error), (3, vec![0, 2], None));
     };
+
     join!(client, async {
         let mut peer = Peer::accept(&listener, &[0x21, 0, 2]).await;
         let first = peer.expect_publish("0").await;
         let second = peer.expect_publish("1").await;
         peer.puback(&first, 0x87).await;
         peer.puback(&second, 0).await;
+
         for (payload, code) in [("0", 0x90), ("1", 0), ("2", 0x99)] {
             peer.answer(payload, code).await;
         }
+
         peer
     });
 }
@@ -137,10 +143,12 @@ async fn a_message_that_causes_a_disconnect_is_isolated_and_rejected() {
         let outcome = sink.send(&batch).await;
         assert_eq!((outcome.settled(), rejected(&outcome)), (2, vec![1]));
     };
+
     join!(client, async {
         let mut first = Peer::accept(&listener, &[]).await;
         first.expect_publish("good").await;
         first.write(&[0xE0, 1, 0x95]).await;
+
         let mut second = Peer::accept(&listener, &[]).await;
         second.answer("good", 0).await;
         second.expect_publish("bad").await;
@@ -155,6 +163,7 @@ async fn a_broker_without_qos_1_and_retain_gets_neither() {
     let mut batch = numbered("a", 1);
     let mut sink = sink(port, json!({}));
     message(&mut batch[0]).retain = true;
+
     let (outcome, _peer) = join!(sink.send(&batch), async {
         let mut peer = Peer::accept(&listener, &[0x24, 0, 0x25, 0]).await;
         let publish = peer.expect_publish("0").await;
@@ -173,8 +182,10 @@ async fn a_silent_broker_is_an_error_and_never_a_rejection() {
     let mut sink = sink(port, json!({"timeout_ms": 700}));
     let (outcome, _peer) = join!(sink.send(&batch), Peer::accept(&listener, &[]));
     assert_waits(&outcome, "sent no PUBACK");
+
     let (checked, _peer) = join!(sink.check(), Peer::accept(&listener, &[]));
     assert!(checked.unwrap_err().message.contains("sent no PINGRESP"));
+
     let mut source = source(port, "there", json!({"timeout_ms": 700}));
     let (received, _peer) = join!(source.receive(), Peer::accept(&listener, &[]));
     assert!(received.unwrap_err().message.contains("sent no SUBACK"));
@@ -192,6 +203,7 @@ async fn a_refused_subscription_names_its_filter_and_the_others_continue() {
         peer.write(&[0x90, 4, 0, 1, 0, 0x87, 0x90, 4, 0, 2, 0, 1, 0x30, 4, 0, 1, b't', 0]).await;
         peer
     });
+
     assert_eq!(received.unwrap().len(), 1);
     assert!(source.take_report().problem.unwrap().contains("refused the filter secret/#: reason 0x87"));
 }
@@ -209,8 +221,10 @@ async fn a_bridge_connects_as_a_normal_client_to_a_broker_that_does_not_know_bri
             levels.push(connect[6]);
             socket.write_all(&[0x20, 2, 0, code]).await.unwrap();
         }
+
         levels
     });
+
     assert_eq!(levels, [0x84, 4]);
     assert!(received.unwrap_err().message.contains("refused the connection"));
 }
@@ -227,12 +241,15 @@ async fn the_source_pings_until_it_acknowledges_and_disconnects_when_dropped() {
         peer
     });
     assert_eq!(received.unwrap()[0].payload, b"x");
+
     for _ in 0..2 {
         assert!(matches!(peer.read().await, Some(Packet::PingReq(_))));
         peer.write(&PINGRESP).await;
     }
+
     source.acknowledge().await.unwrap();
     drop(source);
+
     let mut acknowledged = Vec::new();
     while let Some(packet) = peer.read().await {
         if let Packet::PubAck(puback) = packet {
@@ -249,11 +266,13 @@ async fn a_message_that_takes_longer_than_the_timeout_still_arrives() {
     let (received, _peer) = join!(source.receive(), async {
         let mut peer = Peer::accept(&listener, &[]).await;
         peer.write(&[0x30, 34, 0, 1, b't', 0]).await;
+
         let mut link = tokio::time::interval(Duration::from_millis(50));
         for _ in 0..30 {
             link.tick().await;
             peer.write(b"x").await;
         }
+
         peer
     });
     assert_eq!(received.unwrap()[0].payload.len(), 30);
@@ -267,13 +286,17 @@ async fn a_qos_2_message_of_an_inherited_session_is_received_and_completed() {
         assert_eq!(source.receive().await.unwrap()[0].payload, b"x");
         source.acknowledge().await.unwrap();
     };
+
     join!(client, async {
         let mut peer = Peer::accept(&listener, &[]).await;
         assert!(matches!(peer.read().await, Some(Packet::Subscribe(_))));
+
         peer.write(&[0x34, 7, 0, 1, b't', 0, 9, 0, b'x']).await;
         assert!(matches!(peer.read().await, Some(Packet::PubRec(packet)) if packet.pkid == 9));
+
         peer.write(&[0x62, 2, 0, 9]).await;
         assert!(matches!(peer.read().await, Some(Packet::PubComp(packet)) if packet.pkid == 9));
+
         peer
     });
 }
@@ -296,6 +319,7 @@ async fn a_retained_message_that_overtakes_one_of_another_key_is_sent_again() {
     let (listener, port) = listen().await;
     let mut batch = [record(0, "a", "first", "old"), record(1, "a", "second", "new")];
     batch.iter_mut().for_each(|one| message(one).retain = true);
+
     let mut sink = sink(port, json!({"strict_order": false}));
     let client = async { assert_eq!(sink.send(&batch).await.records[1], RecordOutcome::Unsettled) };
     join!(client, async {

@@ -27,11 +27,14 @@ pub(super) async fn locked_rows_delay_only_their_keys(target: &Target) {
          AS 'BEGIN INSERT INTO updates VALUES (NEW.k, NEW.n); RETURN NEW; END';
          CREATE TRIGGER log AFTER UPDATE ON held FOR EACH ROW EXECUTE FUNCTION log_update()",
     );
+
     // Key, row and value. The second record of key 3 has a row that is not locked.
     let mut records = vec![(0, 0, -1), (3, 3, 1), (3, 2, 2), (3, 3, 3), (1, 1, 4)];
     records.extend((4..=300).map(|k| (k, k, 5)));
+
     let mut batch = stream(records.iter().map(|(_, k, n)| json!({"k": k, "n": n}).to_string()));
     batch.iter_mut().zip(records).for_each(|(record, (key, ..))| record.key = key.to_string());
+
     let mut holder = hold(target, "SELECT FROM held WHERE k >= 3 FOR UPDATE").await;
     let sink = || target.sink("held", json!({"upsert_key": ["k"]}));
     for _leader in 0..2 {
@@ -42,6 +45,7 @@ pub(super) async fn locked_rows_delay_only_their_keys(target: &Target) {
         assert!(rest.iter().all(|one| matches!(one, Unavailable(_))));
         assert_eq!(target.numbers("updates"), "4");
     }
+
     holder.query(&["COMMIT".into()], PROMPTLY).await.unwrap();
     assert_rejected(&send(&mut *sink(), &batch).await, &[(0, "held_n_check")]);
     assert_eq!(target.sql("SELECT n FROM updates WHERE k = 3 ORDER BY at"), "1\n3");
@@ -58,6 +62,7 @@ pub(super) async fn a_locked_table_is_an_outage(target: &Target) {
 
 pub(super) async fn hung_sinks_leave_connections_for_a_healthy_one(target: &Target) {
     target.sql("CREATE TABLE hung (n int, slow text DEFAULT pg_sleep(300)); CREATE TABLE healthy (n int)");
+
     let url = format!("postgres://{}/{DATABASE}", target.server.address());
     let more = json!({"url": url, "timeout_ms": 300_000});
     let mut hung = JoinSet::new();
@@ -66,6 +71,7 @@ pub(super) async fn hung_sinks_leave_connections_for_a_healthy_one(target: &Targ
         let mut sink = postgres::sink(&target.settings("hung", more.clone()), context);
         hung.spawn(async move { sink.send(&numbers([1])).await });
     }
+
     let await_sleeping = async |condition: &str| {
         let sql = format!("SELECT count(*) {condition} FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
         while target.sql(&sql) != "t" {
@@ -73,8 +79,10 @@ pub(super) async fn hung_sinks_leave_connections_for_a_healthy_one(target: &Targ
         }
     };
     timeout(PROMPTLY, await_sleeping(">= 6")).await.unwrap();
+
     let mut healthy = target.sink("healthy", more);
     assert_eq!(timeout(PROMPTLY, send_with_retries(&mut *healthy, &numbers([1]))).await.unwrap(), []);
+
     hung.shutdown().await;
     if cfg!(target_os = "linux") {
         timeout(PROMPTLY, await_sleeping("= 0")).await.unwrap();

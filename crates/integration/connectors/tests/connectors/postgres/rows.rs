@@ -33,6 +33,7 @@ pub(super) async fn values_are_converted_to_the_types_of_their_columns(target: &
         ("int DEFAULT 7", "null", ""),
         ("int NOT NULL DEFAULT 7", "null", "7"),
     ];
+
     let named = cases.iter().enumerate().map(|(n, case)| (format!("c{n} {}", case.0), format!("\"c{n}\":{}", case.1)));
     let (columns, fields): (Vec<_>, Vec<_>) = named.unzip();
     target.sql("CREATE TYPE mood AS ENUM ('good'); CREATE DOMAIN moment AS timestamptz");
@@ -46,17 +47,20 @@ pub(super) async fn columns_get_the_fields_with_their_names(target: &Target) {
         "CREATE TABLE named (id int GENERATED ALWAYS AS IDENTITY, clientid text, temp int DEFAULT 0,
          twice int GENERATED ALWAYS AS (2 * temp) STORED, payload bytea)",
     );
+
     let mut batch = stream([
         br#"{"id":"x","clientid":"forged","Temp":1,"twice":0,"unknown":1}"#.as_slice(),
         b"\xff\0",
         br#"{"id":"0005E2","clientid":"selected","payload":"{\"temp\":2}"}"#,
         br#"{"payload":"/wA=","payload_encoding":"base64"}"#,
     ]);
+
     for output in &mut batch[2..] {
         let properties = &mut Arc::make_mut(&mut output.record.message).properties;
         properties.utf8_payload = true;
         properties.content_type = Some("application/json".into());
     }
+
     assert_eq!(target.write("named", &batch).await, []);
     assert_eq!(
         target.sql(r"SELECT id, clientid, twice, payload = '\xff00' FROM named"),
@@ -70,6 +74,7 @@ pub(super) async fn a_rejected_row_does_not_affect_its_batch(target: &Target) {
          indexed text, doc jsonb, words tsvector) PARTITION BY RANGE (n); CREATE INDEX ON strict (indexed);
          CREATE TABLE strict_part PARTITION OF strict FOR VALUES FROM (MINVALUE) TO (10000)",
     );
+
     let long: String = (0..800).map(|_| format!("{:08x}", rand::random::<u32>())).collect();
     let long = json!({"n": 999, "indexed": long}).to_string();
     let bad = [
@@ -86,6 +91,7 @@ pub(super) async fn a_rejected_row_does_not_affect_its_batch(target: &Target) {
         ("text", "no field"),
         (&long, "54000"),
     ];
+
     // The duplicate fails only after the statement with the other bad rows was split.
     let good = (0..200).chain([0]).map(|n| json!({"n": n}).to_string());
     let batch = stream(bad.iter().map(|case| case.0.to_owned()).chain(good));
@@ -114,6 +120,7 @@ pub(super) async fn an_upsert_keeps_the_not_null_columns_that_it_does_not_write(
         "CREATE TABLE devices (k varchar(9) PRIMARY KEY, name text NOT NULL, site int NOT NULL, n int);
          INSERT INTO devices VALUES ('a', 'pump', 7), ('b', 'fan', 8)",
     );
+
     for (n, columns) in [(1, json!({})), (2, json!({"n": "n"}))] {
         let mut sink = target.sink("devices", json!({"upsert_key": ["k"], "columns": columns}));
         let batch = stream(["a", "b", "unknown"].map(|key| json!({"k": key, "n": n}).to_string()));
@@ -129,6 +136,7 @@ pub(super) async fn views_and_quoted_names_work(target: &Target) {
         CREATE VIEW "A View" AS SELECT *, n + 1 AS topic FROM base"#,
     );
     assert_eq!(target.write(r#""A View""#, &numbers([1])).await, []);
+
     let columns = json!({"columns": {"N": "${payload.a[1].b}", "Who \"is\"": "${clientid}"}});
     let batch = stream([r#"{"a":[0,{"b":2}]}"#, "{}", r#"{"a":"[0,{\"b\":3}]"}"#]);
     assert_eq!(send(&mut *target.sink(r#""A View""#, columns), &batch).await, []);

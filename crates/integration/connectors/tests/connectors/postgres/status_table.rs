@@ -49,6 +49,7 @@ pub(super) async fn a_repair_overwrites_any_version_but_no_newer_event(target: &
     let mut table = StatusTable::new(&settings, context());
     let expected = online(&["changed", "future", "inserted", "missing", "rejected"]);
     let states = table.compare(&expected).await.unwrap();
+
     let current = async {
         assert_eq!(target.sql("TABLE repaired FOR UPDATE SKIP LOCKED"), "");
         target.sql("INSERT INTO repaired VALUES ('inserted', false, 0)");
@@ -75,6 +76,7 @@ pub(super) async fn a_heartbeat_is_visible_to_other_clusters(target: &Target) {
     assert_eq!(own.other_writer(true).await, Ok(None));
     assert!(other.other_writer(false).await.unwrap().is_some());
     assert_eq!(own.other_writer(true).await, Ok(None));
+
     target.sql("UPDATE rollcall_positions SET updated_at = now() - interval '1 minute'");
     assert_eq!(other.other_writer(false).await, Ok(None));
 }
@@ -94,6 +96,7 @@ pub(super) async fn a_repair_that_a_trigger_skips_is_a_failure(target: &Target) 
         "CREATE FUNCTION skip_row() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
          CREATE TRIGGER guard BEFORE UPDATE ON guarded FOR EACH ROW EXECUTE FUNCTION skip_row()",
     );
+
     let mut table = StatusTable::new(&settings, context());
     let expected = online(&["a"]);
     let states = table.compare(&expected).await.unwrap();

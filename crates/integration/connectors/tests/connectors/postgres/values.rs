@@ -35,6 +35,7 @@ fn select(dialect: RuleDialect, list: &str, payload: &str) -> (NamedOutputs, Vec
         message.properties.utf8_payload = true;
         message.properties.content_type = Some("application/json".into());
     }
+
     (NamedOutputs::of([&statement]), batch)
 }
 
@@ -42,6 +43,7 @@ pub(super) async fn a_value_without_a_column_is_reported(target: &Target) {
     target.sql("CREATE TABLE watched (topic text, celsius real, note text)");
     let known = r#"{"celsius":1,"more":2}"#;
     let unknown = r#"{"temp":1}"#;
+
     let by_name = json!({});
     let output = Some("no column takes the output \"temp\"");
     let payload = Some("a payload has filled no column");
@@ -75,6 +77,7 @@ pub(super) async fn a_value_without_a_column_is_reported(target: &Target) {
         let in_advance = postgres::unused_outputs(&settings, context(), &outputs).await.unwrap();
         let observer = Arc::new(Observer(outputs, Mutex::default()));
         assert_eq!(send(&mut *postgres::observed_sink(&settings, context(), Some(observer.clone())), &batch).await, []);
+
         let reported = observer.1.lock().unwrap().take();
         let causes = [&reported, &in_advance].map(|text| text.as_ref().and_then(|text| text.split(';').next()));
         assert_eq!(causes, [expected, expected.filter(|_| expected == output)], "{list} of {message} into {columns}");
@@ -83,12 +86,14 @@ pub(super) async fn a_value_without_a_column_is_reported(target: &Target) {
 
 pub(super) async fn a_field_that_has_lost_its_column_is_reported(target: &Target) {
     target.sql("CREATE TABLE migrated (a int, b int)");
+
     let observer = Arc::new(Observer(NamedOutputs::default(), Mutex::default()));
     let settings =
         [json!({}), json!({"columns": {"a": "a", "c": "typo"}})].map(|more| target.settings("migrated", more));
     let mut sinks = settings.map(|one| postgres::observed_sink(&one, context(), Some(observer.clone())));
     sinks[0].check().await.unwrap();
     target.sql("ALTER TABLE migrated RENAME b TO c");
+
     for mut sink in sinks {
         assert_eq!(send(&mut *sink, &stream([r#"{"a":1,"b":2}"#])).await, []);
         assert!(observer.1.lock().unwrap().take().unwrap().contains("output \"b\""));
@@ -125,22 +130,28 @@ pub(super) async fn a_view_leaves_the_same_columns_to_the_database_as_its_table(
 
 pub(super) async fn other_rows_decide_whether_an_unknown_error_is_an_outage(target: &Target) {
     target.sql("CREATE TABLE rounded (n numeric, whole int GENERATED ALWAYS AS (n::int) STORED)");
+
     let mut sink = target.sink("rounded", json!({}));
     let bad = r#"{"n":"nan"}"#;
     let mut outcomes = async |batch: &[SinkRecord]| sink.send(batch).await.records;
     assert!(matches!(outcomes(&stream([bad])).await[..], [Refused(_)]));
     assert!(matches!(outcomes(&stream([bad, r#"{"n":9}"#])).await[..], [Rejected(_), Unsettled]));
+
     let mut two_devices = stream([bad, r#"{"n":1}"#]);
     two_devices[1].key = "other".to_owned();
     assert!(matches!(outcomes(&two_devices).await[..], [Rejected(_), Delivered]));
     assert!(matches!(outcomes(&stream([bad])).await[..], [Rejected(_)]));
+
     target.sql(
         "CREATE FUNCTION broken() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN DELETE FROM missing; END';
          CREATE TRIGGER broken AFTER INSERT ON rounded FOR EACH ROW EXECUTE FUNCTION broken()",
     );
+
     let waiting = numbers([2, 3]);
     assert!(matches!(outcomes(&waiting).await[..], [Unavailable(_), Unsettled]));
+
     target.sql("DROP TRIGGER broken ON rounded");
+
     // The retry of a failed key starts with a single row.
     assert_eq!(outcomes(&waiting).await, [Delivered, Unsettled]);
     assert_eq!(outcomes(&waiting).await, [Delivered, Delivered]);

@@ -33,6 +33,7 @@ impl<L: SinkLog> Delivery<L> {
                         }
                         Err(failure) => error = Some(failure),
                     }
+
                     has_read = true;
                     if may_read {
                         continue;
@@ -46,8 +47,10 @@ impl<L: SinkLog> Delivery<L> {
                 // A read may have made dead letters, which the caller must store first.
                 (Action::Wait(until), None) => return (may_read && !has_read).then_some(until),
             }
+
             break;
         }
+
         None
     }
 
@@ -57,11 +60,13 @@ impl<L: SinkLog> Delivery<L> {
         if from.sequence < head.sequence {
             return self.retry_spool.read(&mut self.log, from.sequence, head).await;
         }
+
         let limit = self.log.read_limit().filter(|_| from == self.machine.read_position);
         let readable = Spool { tail: limit.unwrap_or(self.spool.tail), ..self.spool.clone() };
         if from.offset >= readable.tail.offset {
             return Ok(None);
         }
+
         // A read never returns once the settings have changed.
         let stored = tokio::select! {
             biased;
@@ -81,6 +86,7 @@ impl<L: SinkLog> Delivery<L> {
                 Arc::make_mut(&mut batch[index].record.message).retain = false;
             }
         }
+
         Ok(())
     }
 
@@ -95,11 +101,13 @@ impl<L: SinkLog> Delivery<L> {
             let kind = if is_retry { SendKind::Retry } else { SendKind::Batch };
             return self.finish_send(Sent::new(kind, batch, BatchOutcome::failed(read_error(error)), Instant::now()));
         }
+
         self.log.confirm().await;
         if Mutant::CursorBeforeSinkAcknowledges.is_on() {
             let removal = Removal::up_to(self.machine.read_position);
             self.propose(SpoolId::Sink(self.name.clone()), &self.spool.clone(), &removal).await;
         }
+
         self.report_removed();
         if let Some(sent) = self.sender.send(batch, is_retry).await {
             self.finish_send(sent);

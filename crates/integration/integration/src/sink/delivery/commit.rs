@@ -25,15 +25,18 @@ impl<L: SinkLog> Delivery<L> {
         if self.machine.is_stale {
             return Ok(None);
         }
+
         if self.machine.has_waiting_keys() && Instant::now() >= self.count_at {
             self.store_delivered().await;
         }
+
         let removal = self.next_removal().await;
         let now = Instant::now();
         let due = self.machine.removal_due(&removal, now);
         if due.is_some_and(|due| due <= now) {
             self.commit(removal).await;
         }
+
         Ok(if has_maintained { Some(now) } else { due })
     }
 
@@ -45,6 +48,7 @@ impl<L: SinkLog> Delivery<L> {
         } else {
             RetrySpoolState::Unsupported
         }));
+
         let mut removal = self.machine.removal();
         let now = Instant::now();
         if self.machine.wants_to_defer(&removal, now) {
@@ -54,6 +58,7 @@ impl<L: SinkLog> Delivery<L> {
             let page = Page::new(removal.to, stored.unwrap_or_default());
             self.machine.defer(&mut removal, page, &self.renderer(), now);
         }
+
         removal
     }
 
@@ -64,15 +69,18 @@ impl<L: SinkLog> Delivery<L> {
             self.journal.clear(&mut self.log).await;
             return Ok(false);
         }
+
         let renderer = self.renderer();
         if !self.retry_spool.is_scanned() {
             self.retry_spool.scan(&mut self.log, &mut self.machine, &renderer).await?;
             return Ok(true);
         }
+
         self.checkpoints.update(&mut self.log, &self.retry_spool.spool, &self.machine.progress).await;
         let removal = self.retry_spool.clean(&mut self.log, &mut self.machine, &renderer).await?;
         self.retry_spool.update_mark(&mut self.log, &self.name).await;
         let Some(removal) = removal else { return Ok(false) };
+
         let before = self.retry_spool.spool.clone();
         self.propose(SpoolId::Retries(self.name.clone()), &before, &removal).await;
         if self.retry_spool.changed(removal.to, &removal.deferred, self.log.retry_spool()) {
@@ -80,6 +88,7 @@ impl<L: SinkLog> Delivery<L> {
         } else {
             self.machine.is_stale = true;
         }
+
         Ok(true)
     }
 
@@ -88,7 +97,9 @@ impl<L: SinkLog> Delivery<L> {
         if !self.log.can_defer() {
             return;
         }
+
         let before = self.log.sink_spools();
+
         // Only a removal empties the backlog, because a resync may have to delay that.
         let stored = self.machine.progress.delivered_count().min(before.stored().saturating_sub(1));
         let total = before.delivered_and_removed() + stored;
@@ -101,6 +112,7 @@ impl<L: SinkLog> Delivery<L> {
             // The first count creates the retry spool, which is no reason to rebuild the machine.
             self.retry_spool.spool.number = self.log.retry_spool().number;
         }
+
         self.count_at = Instant::now() + TICK;
     }
 
@@ -111,9 +123,11 @@ impl<L: SinkLog> Delivery<L> {
     async fn commit(&mut self, removal: Removal) {
         let before = self.spool.clone();
         self.propose(SpoolId::Sink(self.name.clone()), &before, &removal).await;
+
         if !self.observe() || self.spool.head.sequence < removal.to.sequence {
             return;
         }
+
         let head = self.retry_spool.spool.head;
         if removal.deferred.is_empty() || self.retry_spool.changed(head, &removal.deferred, self.log.retry_spool()) {
             self.handle(Event::Removed(&removal));
@@ -139,10 +153,12 @@ impl<L: SinkLog> Delivery<L> {
                 break;
             }
         }
+
         // Before its first rebuild, this loop has not taken the records that the previous one left.
         if let Some(delivered) = Some(self.machine.delivered_ahead()).filter(|delivered| !delivered.is_empty()) {
             self.log.swap_delivered_ahead(self.renderer().stream, delivered);
         }
+
         if self.is_current() {
             self.store_delivered().await;
         }
@@ -151,10 +167,12 @@ impl<L: SinkLog> Delivery<L> {
     pub(super) async fn propose(&mut self, id: SpoolId, spool: &Spool, removal: &Removal) {
         let overtakers = self.machine.retained.take_overtakers(self.spool.head.sequence, self.retry_spool.is_scanned());
         self.journal.store(&mut self.log, overtakers).await;
+
         let delivered = self.log.sink_spools().delivered();
         let uses_retry_spool = matches!(id, SpoolId::Retries(_)) || !removal.deferred.is_empty();
         let advance =
             Advance { spool: id, number: spool.number, from: spool.head, to: removal.to, moved: removal.dead.clone() };
+
         if uses_retry_spool {
             let deferred = removal.deferred.iter().map(|record| record.encoded.clone()).collect();
             self.log.change(SpoolChange::Defer { advance, expired: removal.expired(), deferred }).await;
@@ -163,6 +181,7 @@ impl<L: SinkLog> Delivery<L> {
         } else {
             self.log.change(SpoolChange::AdvanceExpired(advance, removal.expired())).await;
         }
+
         self.count_delivered_since(delivered);
     }
 
@@ -173,6 +192,7 @@ impl<L: SinkLog> Delivery<L> {
         let dead = removal.dead.len() as u64;
         let expired = removal.expired();
         metrics::count_settled(&self.name, 0, dead, expired);
+
         if let Some(letter) =
             removal.dead.first().filter(|_| now >= self.log_at).and_then(|letter| DeadLetter::decode(letter))
         {
@@ -186,6 +206,7 @@ impl<L: SinkLog> Delivery<L> {
                 ?reason,
                 "moved records to the dead letters"
             );
+
             self.log_at = now + DEAD_LETTER_LOG_INTERVAL;
         }
     }

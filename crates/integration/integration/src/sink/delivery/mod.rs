@@ -99,6 +99,7 @@ pub(crate) async fn deliver_until(
         count_at: now,
         log_at: now,
     };
+
     while !delivery.stop.is_cancelled() {
         if let Err(error) = delivery.step().await {
             delivery.log.report(Health::Failing(read_error(error).message)).await;
@@ -108,6 +109,7 @@ pub(crate) async fn deliver_until(
         // A step may finish without waiting, and other sinks share the thread.
         tokio::task::coop::consume_budget().await;
     }
+
     delivery.close().await;
 }
 
@@ -117,11 +119,14 @@ impl<L: SinkLog> Delivery<L> {
         while let Some(sent) = self.sender.try_join_next() {
             self.finish_send(sent);
         }
+
         if !self.is_current() {
             return self.rebuild().await;
         }
+
         let store_at = self.store_progress().await?;
         self.report_health().await;
+
         // An operator may have skipped a record meanwhile.
         if self.is_current()
             && (self.has_checkpoint || self.retry_spool.is_scanned())
@@ -129,6 +134,7 @@ impl<L: SinkLog> Delivery<L> {
         {
             self.wait(store_at.map_or(due, |store_at| store_at.min(due))).await;
         }
+
         Ok(())
     }
 
@@ -163,8 +169,10 @@ impl<L: SinkLog> Delivery<L> {
     async fn report_health(&mut self) {
         let now = Instant::now();
         let failure = self.machine.failure(now).map(str::to_owned);
+
         // During a scan, the failed keys are not retried, so nothing shows that they have recovered.
         self.machine.is_report_due &= failure.is_some() || self.retry_spool.is_scanned();
+
         let is_similar = differs_only_in_response(&self.spool.health, failure.as_deref());
         if (!is_similar || now >= self.report_response_at) && mem::take(&mut self.machine.is_report_due) {
             if is_similar {
@@ -179,9 +187,11 @@ impl<L: SinkLog> Delivery<L> {
         if until <= now {
             return;
         }
+
         if self.machine.has_waiting_keys() {
             until = until.min(now + TICK);
         }
+
         let sent = tokio::select! {
             biased;
             Some(sent) = self.sender.join_next() => sent,
@@ -201,21 +211,26 @@ impl<L: SinkLog> Delivery<L> {
         while let Some(sent) = self.sender.join_next().await {
             self.finish_send(sent);
         }
+
         let before = mem::replace(&mut self.spool, self.log.observe());
         let previous = mem::replace(&mut self.machine, new_machine(&self.settings, &self.spool, &self.clock));
         if before.number == self.spool.number {
             self.machine.take_over(previous);
         }
+
         let renderer = self.renderer();
         let before_edit = self.log.swap_delivered_ahead(renderer.stream.clone(), BTreeSet::new());
         self.machine.progress.delivered_earlier.extend(before_edit);
         self.retry_spool = RetrySpool::new(self.log.retry_spool());
         self.journal = RetainedJournal::new(&self.name, self.spool.number);
+
         if self.settings.orders_retained() {
             self.journal.load(&mut self.log).await?;
             self.journal.newest.iter().for_each(|(topic, sequence)| self.machine.retained.overtake(*topic, *sequence));
         }
+
         self.checkpoints = KeyCheckpoints::new(&self.name, &self.settings);
+
         let keys = self.checkpoints.read_keys(&mut self.log, &self.retry_spool.spool, &renderer).await;
         self.has_checkpoint = keys.is_some();
         self.handle(Event::Checkpoint(keys.unwrap_or_default()));

@@ -77,6 +77,7 @@ fn select<'k>(
         let start = key.cached.get(index).map(|one| one.start).or(key.cursor.map(|cursor| cursor.from))?;
         Some(if order == Order::Spool { start.sequence } else { index as u64 })
     };
+
     // A merge, which looks at a key only when the one before it has a record in the batch.
     let mut taken = Vec::<(u64, &Key, usize)>::new();
     let mut next = BinaryHeap::new();
@@ -88,18 +89,21 @@ fn select<'k>(
             next.push(Reverse((priority, taken.len())));
             taken.push((id, key, 0));
         }
+
         let Some(Reverse((_, position))) = next.pop() else { break };
         let (_, key, count) = &mut taken[position];
         let Some(cached) = key.cached.get(*count) else { break };
         batch.push(cached.record.clone());
         left.spend(1, cached.size);
         *count += 1;
+
         if order != Order::FirstOfEachKey
             && let Some(priority) = priority(key, *count)
         {
             next.push(Reverse((priority, position)));
         }
     }
+
     taken.into_iter().filter(|(.., count)| *count > 0).map(|(id, _, count)| (id, count)).collect()
 }
 
@@ -109,18 +113,22 @@ impl Machine {
         for _ in TURNS {
             let turn = self.turns.next;
             self.turns.next = TURNS[(turn as usize + 1) % TURNS.len()];
+
             let classes = self.classes_of(turn, now);
             let Some(class) = classes.first() else { continue };
             let key = self.keys.front(class)?;
             if !key.cached.is_empty() {
                 return Some(self.take_batch(&classes, now));
             }
+
             self.turns.reloading = Some(class.clone());
             if let Some(congestion) = self.congestions.get_mut(class) {
                 congestion.due = now;
             }
+
             return Some(Action::Read { from: key.first()?, bytes_max: PAGE_BYTES });
         }
+
         None
     }
 
@@ -137,6 +145,7 @@ impl Machine {
             Turn::Receivers => false,
             Turn::Retry => true,
         };
+
         let mut due: Vec<_> =
             self.due_classes().filter(|(due, class)| *due <= now && (**class == Class::Retry) == is_retry).collect();
         due.sort_unstable();
@@ -181,11 +190,13 @@ impl Machine {
             records: self.settings.batch_records.min(self.rate_limited_records(is_retry)),
             bytes: self.pacing.batch_bytes(is_retry, self.triage.is_active(), now),
         };
+
         if let [Class::Receiver(_), ..] = classes {
             left.records = left.records.min(CONGESTED_RECORDS_MAX);
         } else if !is_retry && self.stragglers > 0 {
             left.bytes = left.bytes.max(self.pacing.size.bytes_with_stragglers(now));
         }
+
         let share =
             BatchLimit { records: (left.records / classes.len()).max(1), bytes: left.bytes.div_ceil(classes.len()) };
         let mut batch = Vec::new();
@@ -194,17 +205,21 @@ impl Machine {
             for (id, count) in self.select_from(class, share, &mut batch) {
                 self.keys.update(id, |key| key.start_request(count));
             }
+
             if let Some(one) = self.congestions.get_mut(class).filter(|_| batch.len() > before) {
                 one.due = now + ((now - one.progress_at) / POLL_DELAY_DIVISOR).clamp(POLL_DELAY_MIN, POLL_DELAY_MAX);
                 left.spend(batch.len() - before, batch[before..].iter().map(SinkRecord::size).sum());
             }
+
             if left.is_reached() {
                 break;
             }
         }
+
         for one in batch.iter_mut().filter(|one| self.retained.is_overtaken(one)) {
             Arc::make_mut(&mut one.record.message).retain = false;
         }
+
         Action::Send { batch, is_retry }
     }
 
@@ -215,12 +230,14 @@ impl Machine {
                 let round = self.keys.front(class).and_then(Key::failure).map_or(0, |failure| failure.round);
                 self.turns.is_retrying = true;
                 self.turns.retry_round = self.turns.retry_round.max(round);
+
                 // Retries are not in the order of the spool, so a topic's second retained one depends on its first.
                 let mut topics = HashSet::new();
                 let keys = keys.take_while(|(_, key)| {
                     let topic = key.cached.front().and_then(|first| self.retained.topic(&first.record));
                     topic.is_none_or(|topic| topics.insert(topic))
                 });
+
                 select(keys, Order::FirstOfEachKey, &mut left, batch)
             }
             Class::Current if self.reorders_keys() => {

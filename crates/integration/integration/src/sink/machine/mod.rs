@@ -194,6 +194,7 @@ impl Machine {
         if !self.has_waiting_keys() {
             self.timers.waiting_since = now;
         }
+
         match event {
             Event::RetrySpool(state) => self.retry_spool = state,
             Event::Checkpoint(ids) => {
@@ -217,6 +218,7 @@ impl Machine {
             }
             Event::Removed(removal) => self.finish_removal(removal, now),
         }
+
         self.track_congestions(now);
     }
 
@@ -225,15 +227,19 @@ impl Machine {
         if now < self.pacing.due() {
             return Action::Wait(self.pacing.due());
         }
+
         // This precedes the eviction, so that each reload leads to a batch.
         if let Some(action) = self.continue_turn(now) {
             return action;
         }
+
         self.keys.evict();
         self.keys.end_pauses(now);
+
         if let Some(action) = self.read_new(tail, now).or_else(|| self.next_turn(now)) {
             return action;
         }
+
         let until = if self.keys.failed_count() + self.stragglers > 0 {
             now + TICK
         } else if self.error.is_none() && now < self.check_at {
@@ -241,6 +247,7 @@ impl Machine {
         } else {
             return Action::Check;
         };
+
         Action::Wait(self.due_classes().map(|(due, _)| due).fold(until, Instant::min))
     }
 

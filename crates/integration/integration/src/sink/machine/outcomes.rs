@@ -69,6 +69,7 @@ impl Machine {
                 (RecordOutcome::Refused(reason) | RecordOutcome::Unavailable(reason), Some(Cause::Failed(failure))) => {
                     failure.reason = reason.clone();
                     failure.round = next_round;
+
                     let is_refused_again = is_retry && matches!(outcome, RecordOutcome::Refused(_));
                     if is_refused_again && self.refusals.gives_up(id, &mut failure.refusals, now) {
                         // The key keeps waiting, and its next record is retried in place of this one.
@@ -97,13 +98,16 @@ impl Machine {
                 }
                 (RecordOutcome::Delivered | RecordOutcome::Rejected(_) | RecordOutcome::Expired, _) => *cause = None,
             }
+
             *unanswered -= 1;
             if *unanswered == 0 {
                 key.state = cause.take().map_or(State::Ready, |cause| State::Waiting { until: None, cause });
             }
+
             let index = outcome.is_settled().then(|| key.index_of(record.sequence))??;
             Some((key.remove(index)?, index == 0))
         });
+
         let Some((cached, was_first)) = settled else { return false };
         match outcome {
             RecordOutcome::Rejected(reason) => self.progress.reject(cached.start, cached.stored, reason, unix_ms),
@@ -113,11 +117,13 @@ impl Machine {
                 if was_first {
                     self.progress.add_barrier_if_deferred(id, cached.start);
                 }
+
                 self.retained.delivered(&cached.record, &self.progress);
                 self.refusals.delivered(id);
                 self.triage.delivered(id);
             }
         }
+
         true
     }
 

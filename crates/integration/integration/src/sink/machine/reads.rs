@@ -36,16 +36,19 @@ impl Machine {
         if self.passes_busy_keys && self.has_full_batch() {
             self.find_busy_keys(now);
         }
+
         let (has_enough, mut bytes_max) = if self.reorders_keys() {
             (self.keys.current.records >= TRIAGE_RECORDS_MAX, PAGE_BYTES)
         } else {
             (self.has_full_batch(), self.pacing.size.bytes().max(READ_BYTES_MIN))
         };
+
         let memory = self.keys.cached.memory;
         let is_cache_full = memory >= CACHE_BYTES_MAX || self.keys.current.memory >= CACHE_BYTES_MAX / 2;
         if has_enough || is_cache_full || self.read_position.sequence >= tail {
             return None;
         }
+
         let is_blocked = self.retry_spool == RetrySpoolState::Unsupported && memory >= UNDEFERRED_BYTES_MAX;
         if is_blocked || self.is_too_far_ahead() {
             let has_space =
@@ -55,6 +58,7 @@ impl Machine {
             }
             bytes_max = READ_BYTES_MIN;
         }
+
         Some(Action::Read { from: self.read_position, bytes_max })
     }
 
@@ -69,6 +73,7 @@ impl Machine {
         if now.into_std() < oldest.record.received_at + BUSY_LAG_MIN && !self.keys.has(&Class::Backlog) {
             return;
         }
+
         let records_min = (self.read_position.sequence - oldest.start.sequence) / BUSY_DIVISOR;
         self.keys.update_where(
             |key| key.usage.memory >= BUSY_BYTES_MIN && key.usage.records as u64 >= records_min,
@@ -83,11 +88,13 @@ impl Machine {
             if self.keys.cached.memory >= memory_max {
                 break;
             }
+
             self.read_position = start.after(&stored);
             if self.progress.delivered_earlier.contains(&start.sequence) {
                 self.progress.settle(start, &stored);
                 continue;
             }
+
             match renderer.render(start.sequence, &stored) {
                 Ok(record) => self.keys.update(key_of(&record), |key| {
                     if key.cursor.is_some() || key.awaits_scan() {
@@ -113,9 +120,11 @@ impl Machine {
                 end = start;
                 break;
             }
+
             if self.progress.is_settled(start.sequence) {
                 continue;
             }
+
             let rendered = renderer.render(start.sequence, &stored);
             let id = rendered.as_ref().map_or(NO_KEY, key_of);
             match (self.keys.owner(id, start.sequence), rendered) {
@@ -129,6 +138,7 @@ impl Machine {
                 (Some(_), Err(reason)) => self.progress.reject(start, stored, reason, unix_ms),
             }
         }
+
         let advance = |cursor: Cursor| (end.sequence <= cursor.last).then_some(Cursor { from: end, ..cursor });
         self.keys
             .update_where(|key| starts_before(key, end.sequence), |_, key| key.cursor = key.cursor.and_then(advance));
@@ -140,6 +150,7 @@ impl Machine {
         if let Some(record) = record {
             self.retained.deferred(record);
         }
+
         self.keys.update(id, |key| {
             key.state = State::Waiting { until: None, cause: Cause::Scan };
             key.leave_on_disk(SpoolPosition { sequence, offset: 0 });

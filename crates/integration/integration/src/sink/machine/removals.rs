@@ -113,22 +113,28 @@ impl Machine {
             if sequence < removal.to.sequence {
                 continue;
             }
+
             if !self.ends_at_deferrable(removal) || stored.0.len() > MOVED_RECORD_BYTES_MAX {
                 break;
             }
+
             let Ok(record) = renderer.render(sequence, &stored) else { break };
             let id = key_of(&record);
             let owner = self.keys.owner(id, sequence);
             self.is_stale |= owner.is_none();
+
             if !owner.is_some_and(|key| self.may_defer(id, key)) || !removal.reserve(&stored) {
                 break;
             }
+
             self.retained.deferred(&record);
             removal.to = start.after(&stored);
+
             let encoded = Arc::new(Deferred { sequence, record: stored }.encode());
             removal.deferred.push(DeferredRecord { sequence, key: id, encoded });
             self.progress.extend(removal);
         }
+
         let has_more = removal.is_full || (page.end.sequence..self.deferrable_end()).contains(&removal.to.sequence);
         if !has_more || !has_records {
             let is_urgent = self.is_short_of_space() && !removal.deferred.is_empty();

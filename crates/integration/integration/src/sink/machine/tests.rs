@@ -28,6 +28,7 @@ impl Driver {
             "type": "mqtt", "url": "mqtt://127.0.0.1", "single_connection": true,
             "prefixes": [{"filter": "site/#", "remove": "site/", "add": ""}],
         });
+
         let sinks = vec![("out".to_owned(), serde_json::from_value(settings).unwrap())];
         let (name, settings) = SinkKind::compile(sinks).pop_first().unwrap();
         let encode = |&(topic, key, bytes): &(&str, &str, usize)| {
@@ -39,6 +40,7 @@ impl Driver {
             let client_id = ClientId::new(key).unwrap();
             encode_record(&Record { id, client_id, username: "".into(), address: "".into(), message })
         };
+
         let clock = Clock::simulated(0);
         let now = Instant::now();
         Driver {
@@ -116,11 +118,13 @@ fn healthy_keys_keep_the_order_of_the_spool_and_skip_what_was_delivered_before_a
 fn a_failed_key_leaves_its_backlog_on_disk_and_catches_up_in_order() {
     let mut records = vec![("t", "failing", 1 << 20); 40];
     records.push(("t", "other", 1));
+
     let mut driver = Driver::new(&records);
     driver.send(&[Refused("500".into())]);
     assert_eq!(driver.send(&[Delivered]), [40]);
     assert!(driver.machine.keys.cached.memory <= 16 << 20);
     assert_eq!(driver.machine.removal().to.sequence, 0);
+
     for sequence in 0..40 {
         assert_eq!(driver.send(&[Delivered]), [sequence]);
     }
@@ -153,12 +157,14 @@ const BATCH_BYTES: usize = 1 << 20;
 fn every_rebuild_skips_the_read_and_the_unread_records_from_before_an_edit() {
     let mut driver = Driver::new(&[("t", "b", 1), ("t", "a", BATCH_BYTES), ("t", "b", 1), ("t", "b", 1)]);
     driver.machine.progress.delivered_earlier.extend([0, 2]);
+
     for _ in 0..2 {
         assert_eq!(driver.send(&[Delivered]), [1], "the deliveries of a stale machine are repeated");
         driver.machine.is_stale = true;
         driver.rebuild(0);
     }
     assert_eq!([driver.send(&[Delivered]), driver.send(&[Delivered])], [[1], [3]]);
+
     let removal = driver.machine.removal();
     driver.machine.handle(Event::Removed(&removal), driver.now);
     assert!(driver.machine.delivered_ahead().is_empty());

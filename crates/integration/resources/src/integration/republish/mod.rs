@@ -59,6 +59,7 @@ impl MessageTemplate {
         let mut sample = Message { topic: String::new(), payload: Vec::new(), qos, retain: false, properties };
         let mut fields = Vec::new();
         let mut user_properties = Vec::new();
+
         for (field, get, set) in FIELDS {
             let template = get(settings).map(|text| RecordTemplate::parse(field, &text)).transpose()?;
             if let Some(constant) = template.as_ref().filter(|template| template.variables().next().is_none()) {
@@ -67,6 +68,7 @@ impl MessageTemplate {
             }
             fields.push(template);
         }
+
         for (name, text) in &settings.user_properties {
             if name.starts_with(OWN_PREFIX) || name.contains(is_disallowed_in_mqtt) {
                 let problem = format!("a name must not start with {OWN_PREFIX} or contain a control character");
@@ -74,6 +76,7 @@ impl MessageTemplate {
             }
             user_properties.push((name.clone(), RecordTemplate::parse("user_properties", text)?));
         }
+
         let keep_properties = settings.keep_properties;
         let sets_retain = settings.retain.is_some();
         let is_json = value.as_ref().is_some_and(|value| value.is_json() && !value.is_bracketed_text());
@@ -98,13 +101,16 @@ impl MessageTemplate {
         if count(VIA_PROPERTY) >= HOPS_MAX {
             return Err(format!("the message has passed through {HOPS_MAX} sinks; check the rules for a cycle"));
         }
+
         let topic = String::from_utf8(render("topic", &self.topic, fields)?).map_err(|_| "the topic is not UTF-8")?;
         self.guard.check(&topic).map_err(|problem| format!("{problem}: cannot publish to {topic:?}"))?;
+
         let payload = match &self.value {
             None => original.payload.clone(),
             Some(value) if self.is_json => value.render_json(|path, is_text| variables::json(fields, path, is_text)),
             Some(value) => render("value", value, fields)?,
         };
+
         let retain = original.retain && !self.sets_retain;
         let properties = self.inherited(&original.properties);
         let mut message = Message { topic, payload, qos: original.qos, retain, properties };
@@ -113,6 +119,7 @@ impl MessageTemplate {
                 set(&mut message, &value).map_err(|problem| format!("the sink's {field} {problem}"))?;
             }
         }
+
         for (name, template) in &self.user_properties {
             // A subscriber must not take the publisher's value for the sink's.
             message.properties.user.retain(|(other, _)| other != name);
@@ -121,6 +128,7 @@ impl MessageTemplate {
                 message.properties.user.push((name.clone(), value));
             }
         }
+
         message.retain &= count(OUTDATED_PROPERTY) == 0;
         Ok(message)
     }
@@ -132,10 +140,12 @@ impl MessageTemplate {
                 || (self.keep_properties && name != OUTDATED_PROPERTY)
         };
         properties.user = original.published_user().iter().filter(|(name, _)| is_kept(name)).cloned().collect();
+
         if self.value.is_some() {
             properties.utf8_payload = false;
             properties.content_type = None;
         }
+
         properties
     }
 }
@@ -215,11 +225,13 @@ fn set_utf8(message: &mut Message, value: &[u8]) -> Result<(), &'static str> {
 fn set_user_properties(message: &mut Message, value: &[u8]) -> Result<(), &'static str> {
     let mut object: Map<String, Json> = serde_json::from_slice(value).map_err(|_| "must be a JSON object")?;
     object.retain(|name, value| !name.starts_with(OWN_PREFIX) && !value.is_null());
+
     let mut added = Vec::new();
     for (name, value) in object {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         added.push((text(name.as_bytes())?, text(value.as_bytes())?));
     }
+
     // The last property of a name counts, and a payload must not override one that the broker has added.
     added.append(&mut message.properties.user);
     message.properties.user = added;

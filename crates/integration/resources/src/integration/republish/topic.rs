@@ -24,18 +24,21 @@ impl TopicGuard {
         let mut literals = self.pattern.split('/');
         let root = levels.next().unwrap_or_default();
         let literal_root = literals.next().unwrap_or_default();
+
         if RESERVED_ROOTS.contains(&root) {
             return Err(format!("{root} is reserved"));
         }
         if root.starts_with('$') && root != literal_root {
             return Err("a first level that starts with $ must not come from a variable".to_owned());
         }
+
         if levels.next() == Some(POINT_TO_POINT_LEVEL)
             && levels.next().is_some()
             && literals.next() != Some(POINT_TO_POINT_LEVEL)
         {
             return Err("the level p2p must not come from a variable".to_owned());
         }
+
         Ok(())
     }
 

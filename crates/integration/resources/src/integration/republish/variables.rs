@@ -22,6 +22,7 @@ fn embedded(fields: &RecordFields<'_>, path: &[Segment]) -> Option<Json> {
             Segment::Index(index) => value.get(*index)?,
         };
     }
+
     Some(value.clone())
 }
 
@@ -37,6 +38,7 @@ pub(super) fn bytes(fields: &RecordFields<'_>, path: &[Segment]) -> Option<Vec<u
     if matches!(path, [only] if is_payload(only)) {
         return Some(fields.payload().to_vec());
     }
+
     match json(fields, path, true) {
         Json::Null => None,
         Json::String(text) => Some(decoded(fields, path, &text).unwrap_or_else(|| text.into_bytes())),

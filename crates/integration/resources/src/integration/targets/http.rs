@@ -97,18 +97,21 @@ impl HttpSinkSettings {
         if self.username.as_ref().is_some_and(|name| name.contains(':')) {
             return Err(InvalidResource::new("username", "must not contain a colon"));
         }
+
         if let Some(password) = &self.password {
             password.validate("password")?;
             if self.username.is_none() {
                 return Err(InvalidResource::new("password", "needs a username; set password to null to remove it"));
             }
         }
+
         if let Some(token) = &self.token {
             validate_header_value("token", token)?;
             if self.username.is_some() {
                 return Err(InvalidResource::new("token", "cannot be combined with username; set one of them to null"));
             }
         }
+
         Ok(())
     }
 
@@ -117,21 +120,26 @@ impl HttpSinkSettings {
         if headers.len() > HEADERS_MAX {
             return Err(InvalidResource::new("headers", format!("must not have more than {HEADERS_MAX} entries")));
         }
+
         for (name, value) in headers {
             // An invalid name is not quoted: it may be a whole header line, with its secret.
             if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
                 return Err(InvalidResource::new("headers", "a name must consist of letters, digits, -, _ and ."));
             }
+
             let field = format!("headers.{name}");
             let name = name.to_ascii_lowercase();
             if name.starts_with("ce-") || RESERVED_HEADERS.contains(&name.as_str()) {
                 return Err(InvalidResource::new(field, "the sink sets this header itself"));
             }
+
             if name == "authorization" && (self.username.is_some() || self.token.is_some()) {
                 return Err(InvalidResource::new(field, "cannot be combined with username or token"));
             }
+
             validate_header_value(&field, value)?;
         }
+
         Ok(())
     }
 }
@@ -148,15 +156,18 @@ impl TargetSettings for HttpSinkSettings {
         self.target()?.validate_tls(self.tls.as_ref(), SCHEME)?;
         self.validate_credentials()?;
         self.validate_headers()?;
+
         if !(TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX).contains(&self.timeout_ms) {
             return Err(InvalidResource::new(
                 "timeout_ms",
                 format!("must be from {TIMEOUT_MS_MIN} to {TIMEOUT_MS_MAX}"),
             ));
         }
+
         if !(1..=CONCURRENCY_MAX).contains(&self.concurrency) {
             return Err(InvalidResource::new("concurrency", format!("must be from 1 to {CONCURRENCY_MAX}")));
         }
+
         Ok(())
     }
 
@@ -167,6 +178,7 @@ impl TargetSettings for HttpSinkSettings {
         let splits_batches = self.mode == HttpMode::Batch && template.variables().next().is_some();
         let advice = "a batch ends wherever the url or a header changes; if that is frequent, use structured";
         let batches = splits_batches.then(|| ResourceWarning::new("small_batches", "mode", advice));
+
         fields
             .into_iter()
             .map(|field| ResourceWarning::new("literal_placeholder", field, &message))

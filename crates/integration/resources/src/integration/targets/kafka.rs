@@ -124,10 +124,12 @@ impl KafkaConnectionSettings<'_> {
         if !(1..=SERVERS_MAX).contains(&self.bootstrap_servers.len()) {
             return Err(InvalidResource::new("bootstrap_servers", format!("expected 1 to {SERVERS_MAX} addresses")));
         }
+
         if let Some(index) = self.bootstrap_servers.iter().position(|server| split_host_port(server).is_none()) {
             let problem = "expected host:port without a scheme, such as kafka:9092";
             return Err(InvalidResource::new(format!("bootstrap_servers[{index}]"), problem));
         }
+
         self.tls.map_or(Ok(()), TlsSettings::validate)?;
         match (self.username, self.password) {
             (None, None) if self.sasl_mechanism == KafkaSaslMechanism::default() => Ok(()),
@@ -192,14 +194,17 @@ impl TargetSettings for KafkaSourceSettings {
         if !(1..=TOPICS_MAX).contains(&self.topics.len()) {
             return Err(InvalidResource::new("topics", format!("expected 1 to {TOPICS_MAX} topics")));
         }
+
         for (index, topic) in self.topics.iter().enumerate() {
             if let Some(problem) = kafka_topic_problem(topic) {
                 return Err(InvalidResource::new(format!("topics[{index}]"), problem));
             }
         }
+
         if self.group_id.as_ref().is_some_and(|id| !(1..=NAME_BYTES_MAX).contains(&id.len())) {
             return Err(InvalidResource::new("group_id", format!("expected 1 to {NAME_BYTES_MAX} bytes")));
         }
+
         Ok(())
     }
 

@@ -232,6 +232,7 @@ impl MqttConnectionSettings {
         if self.fallback_urls.len() > FALLBACK_URLS_MAX {
             return Err(InvalidResource::new("fallback_urls", format!("must have at most {FALLBACK_URLS_MAX} URLs")));
         }
+
         for (index, fallback) in self.fallbacks().iter().enumerate() {
             let field = format!("fallback_urls[{index}]");
             let target = fallback.target().map_err(|error| InvalidResource::new(field.clone(), error.problem))?;
@@ -239,12 +240,14 @@ impl MqttConnectionSettings {
                 return Err(InvalidResource::new(field, "must have the same scheme as url"));
             }
         }
+
         Ok(())
     }
 
     fn validate(&self) -> Result<(), InvalidResource> {
         self.target()?.validate_tls(self.tls.as_ref(), SCHEME)?;
         self.validate_fallbacks()?;
+
         for (field, name) in [("username", &self.username), ("client_id", &self.client_id)] {
             let Some(name) = name else { continue };
             if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
@@ -252,27 +255,32 @@ impl MqttConnectionSettings {
                 return Err(InvalidResource::new(field, problem));
             }
         }
+
         if let Some(password) = &self.password {
             password.validate("password")?;
             if self.username.is_none() && self.version == MqttVersion::V311 {
                 return Err(InvalidResource::new("password", "needs a username in MQTT 3.1.1"));
             }
         }
+
         if self.keep_alive_s.is_some_and(|seconds| seconds < KEEP_ALIVE_S_MIN) {
             return Err(InvalidResource::new("keep_alive_s", format!("must be at least {KEEP_ALIVE_S_MIN}")));
         }
+
         if let Some(MqttNotification { topic, .. }) = &self.notification
             && (check_topic_name(topic).is_err() || topic.contains(is_disallowed_in_mqtt) || topic.contains("${"))
         {
             let problem = "must be a topic without wildcards, variables or control characters";
             return Err(InvalidResource::new("notification.topic", problem));
         }
+
         if !(TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX).contains(&self.timeout_ms) {
             return Err(InvalidResource::new(
                 "timeout_ms",
                 format!("must be from {TIMEOUT_MS_MIN} to {TIMEOUT_MS_MAX}"),
             ));
         }
+
         Ok(())
     }
 
@@ -306,6 +314,7 @@ impl MqttSinkSettings {
     /// Gives a new sink a single connection. A stored sink keeps its setting, and so its throughput.
     pub(crate) fn complete(body: &mut Map<String, Value>, write: &ResourceWrite<'_>) {
         const FIELD: &str = "single_connection";
+
         let is_new = write.stored.is_empty();
         if body.get("type").is_some_and(|kind| kind == "mqtt")
             && body.get(FIELD).is_none_or(Value::is_null)
@@ -350,17 +359,21 @@ impl TargetSettings for MqttSinkSettings {
         if self.packet_bytes_max.is_some_and(|limit| limit < PACKET_LIMIT_MIN) {
             return Err(InvalidResource::new("packet_bytes_max", format!("must be at least {PACKET_LIMIT_MIN}")));
         }
+
         if self.source.as_ref().is_some_and(|name| validate_resource_name(name).is_err()) {
             return Err(InvalidResource::new("source", "must be the name of an MQTT source"));
         }
+
         if self.single_connection == Some(false) && self.needs_single_connection() {
             let problem = "must be true with exact_client_id, source or resend_retained";
             return Err(InvalidResource::new("single_connection", problem));
         }
+
         if self.notification.is_some() && (!self.exact_client_id || self.source.is_some()) {
             let problem = "needs exact_client_id; if the sink uses a source's connection, set it on that source";
             return Err(InvalidResource::new("notification", problem));
         }
+
         self.prefixes.validate()?;
         self.connection().validate()
     }
@@ -405,16 +418,20 @@ impl TargetSettings for MqttSourceSettings {
         if !(1..=FILTERS_MAX).contains(&self.filters.len()) {
             return Err(InvalidResource::new("filters", format!("must have 1 to {FILTERS_MAX} topic filters")));
         }
+
         for (index, filter) in self.filters.iter().enumerate() {
             check_topic_filter(filter).map_err(|error| InvalidResource::new(format!("filters[{index}]"), error))?;
         }
+
         self.prefixes.validate()?;
         if let Some(root) = RESERVED_ROOTS.into_iter().find(|root| self.prefixes.adds_root_of(root)) {
             return Err(InvalidResource::new("prefixes", format!("a source cannot publish under {root}")));
         }
+
         if self.session_expiry_s == 0 {
             return Err(InvalidResource::new("session_expiry_s", "must be at least 1, or a reconnect loses messages"));
         }
+
         Ok(())
     }
 

@@ -79,10 +79,12 @@ impl PostgresSinkSettings {
         if self.url.ends_with(HIDDEN_PATH) {
             return Err(InvalidResource::new("url", "the database is hidden; give the whole URL"));
         }
+
         let url = DatabaseUrl::parse(&self.url).map_err(|problem| InvalidResource::new("url", problem))?;
         if url.password.is_some() {
             return Err(InvalidResource::new("url", "must not contain a password: use the field password"));
         }
+
         match (self.username.as_deref(), url.user.as_deref()) {
             (None, None) | (Some(""), _) => return Err(InvalidResource::new("username", "this field is required")),
             (Some(field), Some(in_url)) if field != in_url => {
@@ -90,23 +92,28 @@ impl PostgresSinkSettings {
             }
             _ => {}
         }
+
         if url.tls_files.iter().any(Option::is_some) {
             let problem = "move the files of sslrootcert, sslcert and sslkey into tls.ca, tls.certificate and tls.key";
             return Err(InvalidResource::new("url", problem));
         }
+
         if url.ssl_mode == Some(SslMode::VerifyCa) && self.tls.as_ref().is_none_or(|tls| tls.ca.is_none()) {
             return Err(InvalidResource::new(
                 "url",
                 "sslmode=verify-ca needs tls.ca; for a public authority, use verify-full",
             ));
         }
+
         if self.tls.is_some() && url.ssl_mode == Some(SslMode::Disable) {
             return Err(InvalidResource::new("tls", "cannot be used with sslmode=disable in the url"));
         }
+
         if !(TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX).contains(&self.timeout_ms) {
             let problem = format!("must be from {TIMEOUT_MS_MIN} to {TIMEOUT_MS_MAX}");
             return Err(InvalidResource::new("timeout_ms", problem));
         }
+
         self.password.as_ref().map_or(Ok(()), |password| password.validate("password"))?;
         self.tls.as_ref().map_or(Ok(()), TlsSettings::validate)
     }
@@ -116,20 +123,25 @@ impl PostgresSinkSettings {
         validate_names("upsert_key", self.upsert_key.iter())?;
         validate_names("upsert_version", self.upsert_version.iter())?;
         validate_names("create_table", self.create_table.iter().map(|column| &column.name))?;
+
         for (column, field) in &self.columns {
             FieldPath::parse(field).map_err(|problem| InvalidResource::new(format!("columns.{column}"), problem))?;
         }
+
         if let Some(index) = self.create_table.iter().position(|one| !COLUMN_TYPES.contains(&one.sql_type.as_str())) {
             let problem = format!("expected one of: {}", COLUMN_TYPES.join(", "));
             return Err(InvalidResource::new(format!("create_table[{index}].type"), problem));
         }
+
         validate_names("online_column", self.online_column.iter())?;
         if self.online_column.is_some() && self.upsert_key.len() != 1 {
             return Err(InvalidResource::new("online_column", "needs an upsert_key with only the client id's column"));
         }
+
         if self.upsert_version.is_some() && self.upsert_key.is_empty() {
             return Err(InvalidResource::new("upsert_version", "needs upsert_key"));
         }
+
         Ok(())
     }
 }

@@ -23,6 +23,7 @@ fn split_names(text: &str, bare: impl Fn(&str) -> Option<Vec<String>>) -> Option
             _ => names.extend(bare(part)?),
         }
     }
+
     Some(names)
 }
 
@@ -67,6 +68,7 @@ impl FieldPath {
             let indexes = pieces.map(|piece| piece.strip_suffix(']').filter(|index| index.parse::<usize>().is_ok()));
             [name].into_iter().chain(indexes).map(|key| key.map(str::to_owned)).collect()
         };
+
         split_names(variable.unwrap_or(text).trim(), with_indexes)
             .map(|keys| FieldPath { keys, is_variable: variable.is_some() })
             .ok_or("expected one field, such as temp, gps.lat or ${clientid}; compute other values in the rule")

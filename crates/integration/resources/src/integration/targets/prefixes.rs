@@ -63,9 +63,11 @@ impl PrefixMappings {
         if self.0.len() > MAPPINGS_MAX {
             return Err(InvalidResource::new("prefixes", format_args!("must have at most {MAPPINGS_MAX} entries")));
         }
+
         for (index, PrefixMapping { filter, remove, add }) in self.0.iter().enumerate() {
             let field = |name: &str| format!("prefixes[{index}].{name}");
             check_topic_filter(filter).map_err(|error| InvalidResource::new(field("filter"), error))?;
+
             if !filter.starts_with(remove.as_str()) || remove.contains(['+', '#']) {
                 return Err(InvalidResource::new(field("remove"), "must be the start of filter, without wildcards"));
             }
@@ -73,6 +75,7 @@ impl PrefixMappings {
                 return Err(InvalidResource::new(field("add"), "must have no wildcard, variable or control character"));
             }
         }
+
         Ok(())
     }
 }

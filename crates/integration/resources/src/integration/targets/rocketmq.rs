@@ -79,7 +79,9 @@ impl RocketMqConnectionSettings<'_> {
         if split_host_port(self.endpoint).is_none() {
             return Err(InvalidResource::new("endpoint", "expected host:port without a scheme, such as rocketmq:8081"));
         }
+
         self.tls.map_or(Ok(()), TlsSettings::validate)?;
+
         // Both are sent in gRPC headers.
         for (field, text) in [("namespace", self.namespace), ("access_key", self.access_key.unwrap_or_default())] {
             if text.len() > NAME_BYTES_MAX || !text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',') {
@@ -87,6 +89,7 @@ impl RocketMqConnectionSettings<'_> {
                 return Err(InvalidResource::new(field, problem));
             }
         }
+
         match (self.access_key, self.secret_key) {
             (None, None) => Ok(()),
             (None | Some(""), _) => Err(InvalidResource::new("access_key", "authentication needs an access key")),
@@ -149,15 +152,18 @@ impl TargetSettings for RocketMqSourceSettings {
         if !(1..=TOPICS_MAX).contains(&self.topics.len()) {
             return Err(InvalidResource::new("topics", format!("expected 1 to {TOPICS_MAX} topics")));
         }
+
         for (index, topic) in self.topics.iter().enumerate() {
             if let Some(problem) = rocketmq_topic_problem(topic) {
                 return Err(InvalidResource::new(format!("topics[{index}]"), problem));
             }
         }
+
         if !is_name(&self.consumer_group, NAME_BYTES_MAX) {
             let problem = format!("expected 1 to {NAME_BYTES_MAX} letters, digits, _, -, % or |");
             return Err(InvalidResource::new("consumer_group", problem));
         }
+
         Ok(())
     }
 

@@ -29,28 +29,34 @@ impl TargetUrl {
         if url.len() > URL_BYTES_MAX {
             return Err(invalid(&format!("must not be longer than {URL_BYTES_MAX} bytes")));
         }
+
         if url.ends_with(HIDDEN_PATH) {
             return Err(invalid("a hidden path is kept only for the stored address; give the whole URL"));
         }
+
         // URL parsers disagree about these characters, and so about the host.
         if url.bytes().any(|byte| !byte.is_ascii_graphic() || byte == b'\\' || byte == b'#') {
             return Err(invalid("spaces, backslashes, # and characters outside ASCII must be percent-encoded"));
         }
+
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
         let tls = match scheme.to_ascii_lowercase().strip_prefix(plain) {
             Some("") => false,
             Some("s") => true,
             _ => return Err(invalid(&format!("must start with {plain}:// or {plain}s://"))),
         };
+
         // The library would normalize the path, which may be a template.
         let rest = rest.split_once('?').map_or(rest, |(rest, _query)| rest);
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         if authority.contains("${") {
             return Err(invalid("the host and the port cannot contain variables"));
         }
+
         if authority.contains('@') {
             return Err(invalid("must not contain credentials: use the fields username and password"));
         }
+
         let (host, port) = parse_authority(authority).map_err(invalid)?;
         let port = port.unwrap_or(if tls { tls_port } else { plain_port });
         Ok(TargetUrl { tls, host, port, path: path.to_owned() })
@@ -78,7 +84,9 @@ impl TargetUrl {
 fn parse_authority(authority: &str) -> Result<(String, Option<u16>), &'static str> {
     const INVALID_HOST: &str = "expected a host name, an IPv4 address, or an IPv6 address in brackets";
     const INVALID_PORT: &str = "the port must be from 1 to 65535";
+
     let lacks_brackets = !authority.starts_with('[') && authority.matches(':').count() > 1;
+
     // With the scheme `http`, the library would rewrite or reject stored hosts such as `127.1` and `node.1`.
     let url = match Url::parse(&format!("tcp://{authority}")) {
         Ok(url) if url.port() == Some(0) || authority.ends_with(':') => return Err(INVALID_PORT),
@@ -86,6 +94,7 @@ fn parse_authority(authority: &str) -> Result<(String, Option<u16>), &'static st
         Err(ParseError::InvalidPort) if !lacks_brackets => return Err(INVALID_PORT),
         Err(_) => return Err(INVALID_HOST),
     };
+
     let is_name = |host: &str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
     match url.host() {
         Some(Host::Ipv6(address)) => Ok((address.to_string(), url.port())),

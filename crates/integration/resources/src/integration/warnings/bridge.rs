@@ -6,15 +6,18 @@ use crate::integration::{CompiledSink, CompiledSource, MqttVersion, SinkTarget, 
 pub(super) fn of_sink(name: &str, sink: &CompiledSink, sources: &Sources) -> Vec<ResourceWarning> {
     let SinkTarget::Mqtt(mqtt) = &sink.target else { return Vec::new() };
     let mut warnings = Vec::new();
+
     if mqtt.single_connection.is_none() && mqtt.pinned_to(name).is_none() && !mqtt.clear_retain {
         let message = "one client's retained message can overtake another's; set this field to true, or to \
                        false to keep one connection per inbox group";
         warnings.push(ResourceWarning::new("unordered_retained", "single_connection", message));
     }
+
     let version_at_same_broker = |source: &CompiledSource| match &source.target {
         SourceTarget::Mqtt(settings) if source.endpoint() == sink.endpoint => Some(settings.version),
         _ => None,
     };
+
     for (source_name, source) in sources.iter() {
         match (mqtt.source.as_deref(), version_at_same_broker(source)) {
             (Some(used), None) if used == &**source_name => {
@@ -31,5 +34,6 @@ pub(super) fn of_sink(name: &str, sink: &CompiledSink, sources: &Sources) -> Vec
             _ => {}
         }
     }
+
     warnings
 }

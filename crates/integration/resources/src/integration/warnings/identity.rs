@@ -26,11 +26,13 @@ impl Identity {
         } else {
             (0..InboxGroup::COUNT_MAX).map(|group| format!("{id}-{group}")).collect()
         };
+
         Some(Identity { owner: format!("sink {name}"), field: CLIENT_ID, servers: vec![sink.endpoint.clone()], ids })
     }
 
     fn of_source(name: &str, source: &CompiledSource) -> Option<Self> {
         source.enabled.then_some(())?;
+
         let (field, servers, id) = match &source.target {
             SourceTarget::Kafka(kafka) => ("group_id", kafka.bootstrap_servers.clone(), kafka.group_id.clone()?),
             SourceTarget::Mqtt(mqtt) => (CLIENT_ID, vec![source.endpoint()], mqtt.client_id.clone()?),
@@ -39,6 +41,7 @@ impl Identity {
                 ("consumer_group", vec![rocketmq.endpoint.clone()], group)
             }
         };
+
         Some(Identity { owner: format!("source {name}"), field, servers, ids: vec![id] })
     }
 
@@ -53,6 +56,7 @@ impl Identity {
         let of_sinks = sinks.iter().filter_map(|(name, sink)| Identity::of_sink(name, sink));
         let of_sources = sources.iter().filter_map(|(name, source)| Identity::of_source(name, source));
         let other = of_sources.chain(of_sinks).find(|other| self.conflicts_with(other))?;
+
         let (code, problem) = if self.field == CLIENT_ID {
             ("shared_client_id", "client id at this broker, which allows only one connection for it")
         } else {

@@ -34,11 +34,13 @@ pub(crate) fn of_rule(
         let found = sinks.get(sink_name).map(|sink| of_route(&rule, sink_name, sink)).unwrap_or_default();
         warnings.extend(found.into_iter().map(|one| ResourceWarning { field: format!("sinks[{index}]"), ..one }));
     }
+
     if settings.enabled && rule.selects_status() {
         let stored_rules = stored_rules();
         let rules: Vec<_> = stored_rules.iter().filter(|other| other.name != name).chain([&rule]).collect();
         warnings.extend(rule.sinks.iter().find_map(|sink| status::check_split(sink, "sinks", &rules)));
     }
+
     warnings.extend(rule.statement.dialect_warning());
     warnings
 }
@@ -59,17 +61,21 @@ pub(crate) fn of_sink(
         SinkTarget::Republish(target) => target.warnings(),
         SinkTarget::RocketMq(target) => target.warnings(),
     };
+
     warnings.extend(literal_placeholders(&json!(settings)));
     warnings.extend(bridge::of_sink(name, &sink, sources));
     warnings.extend(identity::of_sink(name, &sink, sinks, sources));
     warnings.extend(templates::check_format(&sink));
+
     for rule in rules.iter().filter(|rule| rule.sinks.iter().any(|sink| &**sink == name)) {
         warnings.extend(of_route(rule, name, &sink));
     }
+
     warnings.extend(status::check_split(name, "name", &Vec::from_iter(rules.iter())));
     if settings.initial_load {
         warnings.extend(status::check_initial_load(name, rules));
     }
+
     warnings
 }
 
@@ -86,12 +92,14 @@ pub(crate) fn of_source(
         SourceTarget::RocketMq(target) => target.warnings(),
     };
     warnings.extend(identity::of_source(name, &source, sinks, sources));
+
     let body = json!(settings);
     warnings.extend(literal_placeholders(&body));
     if body["type"] == "mqtt" && body["topic"].as_str().is_some_and(|topic| topic.contains("${key}")) {
         let message = "${key} is always empty, because an MQTT message has no key; use ${topic}";
         warnings.push(ResourceWarning::new("empty_variable", "topic", message));
     }
+
     warnings
 }
 

@@ -24,6 +24,7 @@ fn warning(code: &'static str, message: String) -> ResourceWarning {
 pub(in crate::integration) fn of_statement(rule: &RuleStatement) -> Vec<ResourceWarning> {
     let mut warnings: Vec<_> = rule.filters().filter_map(check_filter).collect();
     warnings.extend(rule.parsed.warnings().into_iter().map(|found| warning(found.code, found.message)));
+
     if rule.parsed.dialect() != Dialect::Rollcall {
         let reasons = rule.parsed.comparisons().filter(|(path, operand)| {
             rule.parsed.event_field(path) == Some("reason")
@@ -32,6 +33,7 @@ pub(in crate::integration) fn of_statement(rule: &RuleStatement) -> Vec<Resource
         warnings.extend(reasons.filter_map(|(path, operand)| check_comparison(rule, path, operand)));
         return ResourceWarning::distinct(warnings);
     }
+
     let mut outputs = BTreeSet::new();
     let mut renamed = BTreeSet::new();
     for (target, expression) in rule.parsed.outputs() {
@@ -47,13 +49,16 @@ pub(in crate::integration) fn of_statement(rule: &RuleStatement) -> Vec<Resource
                 warnings.extend(check_name(rule, path));
             }
         }
+
         if !outputs.insert(output) && target.len() == 1 {
             warnings.push(warning("duplicate_output", format!("only the last output named {output} is sent")));
         }
+
         if !matches!(expression.as_path(), Some([Segment::Key(key)]) if &**key == output) {
             renamed.insert(output);
         }
     }
+
     for path in rule.parsed.condition().into_iter().flat_map(Expression::names) {
         match first_key(path) {
             name if rule.parsed.is_alias(name) => {}
@@ -64,6 +69,7 @@ pub(in crate::integration) fn of_statement(rule: &RuleStatement) -> Vec<Resource
             _ => warnings.extend(check_name(rule, path)),
         }
     }
+
     let comparisons = rule.parsed.comparisons();
     warnings.extend(comparisons.filter_map(|(path, operand)| check_comparison(rule, path, operand)));
     ResourceWarning::distinct(warnings)
@@ -77,6 +83,7 @@ fn check_filter(filter: &str) -> Option<ResourceWarning> {
     } else {
         return filter_warning("sql", filter);
     };
+
     Some(warning("unsupported_filter", format!("{filter:?}: {problem}")))
 }
 
@@ -90,15 +97,18 @@ fn check_name(rule: &RuleStatement, path: &[Segment]) -> Option<ResourceWarning>
                        subscription, and event for the kind of event";
         return Some(warning("ambiguous_name", message.to_owned()));
     }
+
     if rule.selects_only_events() {
         let field = missing_event_field(rule, path)?;
         let known = Vec::from_iter(rule.parsed.event_fields().iter().copied()).join(", ");
         let message = format!("{field} is always NULL, because no event in FROM has it; the fields are {known}");
         return Some(warning("unknown_field", message));
     }
+
     if is_built_in(name) || rule.parsed.event_fields().contains(name) {
         return None;
     }
+
     let plain = name.replace('_', "").to_ascii_lowercase();
     let advice = if NAMES.contains(&plain.as_str()) {
         format!("the built-in name is {plain}")
@@ -107,6 +117,7 @@ fn check_name(rule: &RuleStatement, path: &[Segment]) -> Option<ResourceWarning>
     } else {
         return None;
     };
+
     let message =
         format!("{name} is read as a user property; {advice}. For the property, write {USER_PROPERTIES}.{name}");
     Some(warning("unknown_field", message))
@@ -121,6 +132,7 @@ pub(super) fn missing_event_field<'p>(rule: &RuleStatement, path: &'p [Segment])
         (name, _) if is_built_in(name) => return None,
         (name, _) => name,
     };
+
     (!rule.parsed.event_fields().contains(field)).then_some(field)
 }
 
@@ -156,5 +168,6 @@ fn check_comparison(rule: &RuleStatement, path: &[Segment], operand: Operand<'_>
         }
         _ => return None,
     };
+
     Some(warning("suspicious_comparison", message))
 }

@@ -22,9 +22,11 @@ pub(super) fn check_split(name: &str, field: &str, rules: &[&CompiledRule]) -> O
         (None, Some(own)) => (connects.difference(&disconnects).next()?, own),
         _ => return None,
     };
+
     let message = format!(
         "sink {for_connects:?} gets only connects and sink {for_disconnects:?} only disconnects, so these can arrive \
          out of order, and a dropped event causes no resync; to track device status, send both to one sink"
     );
+
     Some(ResourceWarning::new("split_status", field, message))
 }

@@ -20,7 +20,9 @@ pub(super) fn check_format(sink: &CompiledSink) -> Option<ResourceWarning> {
     if sink.is_republish() && value.is_bracketed_text() {
         return None;
     }
+
     let rendered = value.render_value(&RecordFields::new(&sample_record("x")?));
+
     // Several values are valid JSON Lines.
     let is_invalid =
         serde_json::Deserializer::from_slice(&rendered).into_iter::<serde_json::Value>().any(|one| one.is_err());
@@ -48,6 +50,7 @@ pub(super) fn check_columns(rule: &CompiledRule, sink_name: &str, sink: &Compile
     if parsed.passes_payload() || parsed.may_output("payload") || sink.templates().any(|(field, _)| field == "value") {
         return None;
     }
+
     let is_output = |name: &str| {
         parsed.may_output(name) || parsed.outputs().any(|(output, _)| first_key(output).eq_ignore_ascii_case(name))
     };
@@ -56,6 +59,7 @@ pub(super) fn check_columns(rule: &CompiledRule, sink_name: &str, sink: &Compile
         [name, ..] => !is_built_in(name) && !is_output(name),
         [] => false,
     };
+
     let (column, field) = postgres.columns.iter().find(|(_, field)| FieldPath::parse(field).is_ok_and(is_missing))?;
     let message =
         format!("rule {:?} has no output {field:?} for the column {column:?} of sink {sink_name:?}", rule.name);
@@ -70,13 +74,16 @@ fn variable_problem(rule: &RuleStatement, path: &[Segment]) -> Option<(&'static 
             ("empty_variable", format!("has no value: payload is the rule's output, which has no field {wanted:?}"))
         });
     }
+
     if rule.selects_only_events() && missing_event_field(rule, path).is_some() {
         return Some(("empty_variable", "has no value: the selected events do not have it".to_owned()));
     }
+
     let is_renamed = rule
         .parsed
         .outputs()
         .any(|(output, expression)| first_key(output) == name && expression.as_path() != path.get(..1));
+
     (is_renamed || (rule.parsed.topic_is_filter() && matches!(name, "topic" | "qos"))).then(|| {
         (
             "ambiguous_name",
@@ -98,6 +105,7 @@ pub(super) fn check_topic(rule: &CompiledRule, sink_name: &str, sink: &CompiledS
             }
             SinkTarget::RocketMq(_) => rocketmq_topic_problem(&topic),
         }?;
+
         let message =
             format!("with rule {:?}, sink {sink_name:?} sends to a topic such as {topic:?}: {problem}", rule.name);
         Some(ResourceWarning::new("invalid_topic", "topic", message))

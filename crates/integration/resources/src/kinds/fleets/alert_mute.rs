@@ -59,6 +59,7 @@ impl AlertMuteBody {
         if rule.fleet != self.fleet {
             return Some(format!("the rule belongs to fleet {:?}, so nothing is muted", rule.fleet));
         }
+
         let selects_devices = self.client_id.is_some() || self.client_id_pattern.is_some();
         (selects_devices && matches!(rule.condition, AlertCondition::OnlineShare { .. })).then(|| {
             "the rule's alert is about the whole fleet, so a mute of some devices does not cover it".to_owned()
@@ -95,9 +96,11 @@ impl ResourceKind for AlertMuteKind {
         check_reference("fleet", &body.fleet)?;
         body.rule.iter().try_for_each(|rule| check_reference("rule", rule))?;
         body.client_id.iter().try_for_each(|id| check_length("client_id", id))?;
+
         if body.client_id.is_some() && body.client_id_pattern.is_some() {
             return Err(InvalidResource::new("", "must not have both client_id and client_id_pattern"));
         }
+
         check_remark(&body.remark)?;
         body.mute().map(drop)
     }

@@ -73,6 +73,7 @@ impl AlertRuleBody {
             ConditionKind::Flapping => &["disconnects", "window_s", "group"],
             ConditionKind::OnlineShare => &["below_percent", "for_s"],
         };
+
         let given = [
             ("for_s", self.for_s.is_some()),
             ("disconnects", self.disconnects.is_some()),
@@ -80,6 +81,7 @@ impl AlertRuleBody {
             ("below_percent", self.below_percent.is_some()),
             ("group", self.group),
         ];
+
         match given.into_iter().find(|(field, is_given)| *is_given && !allowed.contains(field)) {
             Some((field, _)) => Err(InvalidResource::new(
                 field,
@@ -108,6 +110,7 @@ fn basis_points(percent: Option<f64>) -> Result<u16, InvalidResource> {
     if (1.0..=10_000.0).contains(&points) && (points - percent * 100.0).abs() < 1e-6 {
         return Ok(points as u16);
     }
+
     Err(InvalidResource::new(
         "below_percent",
         format!("must be from 0.01 to 100 with up to two decimals, not {percent}"),

@@ -39,6 +39,7 @@ impl FleetBody {
             properties: self.properties.clone().into_iter().collect(),
         };
         validate_properties(&selector.properties).map_err(|error| InvalidResource::new("properties", error))?;
+
         let patterns = self.client_ids.iter().chain(&self.usernames);
         let bytes: usize =
             patterns.chain(self.properties.keys()).chain(self.properties.values()).map(String::len).sum();
@@ -47,6 +48,7 @@ impl FleetBody {
             1..=SELECTOR_BYTES_MAX => return Ok(selector),
             _ => format!("its patterns and properties have {bytes} bytes, but the limit is {SELECTOR_BYTES_MAX}"),
         };
+
         Err(InvalidResource::new("", problem))
     }
 }

@@ -171,6 +171,7 @@ fn arithmetic(context: &Context<'_>, operator: Operator, left: &Value, right: &V
                 };
                 fields.insert(key.clone(), merged);
             }
+
             Ok(fields.into())
         }
         (Operator::Subtract, Value::Array(a), Value::Array(b)) => {
@@ -206,17 +207,20 @@ fn edit(context: &Context<'_>, container: &Value, path: &[Value], new: Option<&V
         None if rest.is_empty() => None,
         _ => Some(edit(context, &old.or_else(|| Value::Null), rest, new)?),
     };
+
     if let Value::Text(key) = key {
         let mut fields = if let Value::Object(fields) = container { Object::clone(fields) } else { Object::new() };
         fields.remove(&**key);
         fields.extend(child.map(|child| (key.to_string(), child)));
         return Ok(fields.into());
     }
+
     let items = array(container).unwrap_or_default();
     let at = Some(offset(key, items.len())?)
         .filter(|at| *at >= 0.0)
         .ok_or_else(|| invalid("the index is out of range"))? as usize;
     context.work.spend_each(at.saturating_sub(items.len()), size_of::<Value>())?;
+
     let mut items = items.to_vec();
     items.resize(items.len().max(at + 1), Value::Null);
     items.splice(at..=at, child);

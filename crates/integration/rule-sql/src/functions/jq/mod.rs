@@ -62,6 +62,7 @@ fn jq(call: &Call<'_>) -> Evaluated<Value> {
     if input.is_undefined() {
         return Err(call.wrong(1, "JSON"));
     }
+
     let outputs = Value::array(run::run(&program.0, input, call.context)?);
     call.context.work.copy(&outputs)?;
     Ok(to_json(&outputs).into())

@@ -59,6 +59,7 @@ impl<'a> Parser<'a> {
         while self.rest.starts_with('#') {
             self.rest = self.rest.split_once('\n').unwrap_or_default().1.trim_start();
         }
+
         let rest = self.rest;
         let run = |wanted: fn(&[u8]) -> bool| 1 + rest.as_bytes().windows(2).take_while(|pair| wanted(pair)).count();
         let length = if is_name(rest) || rest.starts_with(['$', '@']) {
@@ -69,6 +70,7 @@ impl<'a> Parser<'a> {
             let symbols = OPERATORS.into_iter().flatten().chain(&[".."]).filter(|symbol| rest.starts_with(**symbol));
             symbols.map(|symbol| symbol.len()).max().unwrap_or(rest.ceil_char_boundary(1))
         };
+
         &rest[..length]
     }
 
@@ -145,12 +147,14 @@ impl<'a> Parser<'a> {
                 parser.locals.push((name.clone(), 0));
                 return Ok(Filter::Bind(name, [left, parser.pipe()?].into()));
             }
+
             while let Some(level) = (level_min..OPERATORS.len()).find(|at| OPERATORS[*at].contains(&parser.peek())) {
                 parser.deepen()?;
                 let operator = parser.next();
                 let right = parser.binary(level + 1)?;
                 left = parser.operation(operator, left, right)?;
             }
+
             Ok(left)
         })
     }
@@ -172,6 +176,7 @@ impl<'a> Parser<'a> {
             // jq iterates over the right operand first.
             _ => return self.call(operator, vec![right, left]),
         };
+
         self.call(name, vec![left, right])
     }
 
@@ -180,9 +185,11 @@ impl<'a> Parser<'a> {
         if self.locals.iter().any(|(local, arity)| local == name && *arity == count) {
             return Ok(Filter::Local(name.to_owned(), arguments));
         }
+
         if let Some(index) = self.library.iter().position(|one| one.name == name && one.parameters.len() == count) {
             return Ok(Filter::Library(index, arguments));
         }
+
         match builtins::find(name, count) {
             Some(builtin) => Ok(Filter::Builtin(builtin, arguments)),
             None if (name, count) == ("path", 1) => Ok(Filter::Path(Filter::Pipe(arguments).into())),
@@ -201,14 +208,17 @@ impl<'a> Parser<'a> {
         let parameters = self.arguments(|parser| parser.deepen().map(|()| parser.next().to_owned()))?;
         self.expect(":")?;
         self.locals.push((name.clone(), parameters.len()));
+
         let mut body = self.scoped(|parser| {
             parser.locals.extend(parameters.iter().map(|name| (name.clone(), 0)));
             parser.until(";")
         })?;
+
         // A parameter with `$` is evaluated once, for the function's own input.
         for name in parameters.iter().rev().filter(|name| name.starts_with('$')) {
             body = Filter::Bind(name.clone(), [Filter::Local(name.clone(), Vec::new()), body].into());
         }
+
         Ok(Definition { name, parameters, body })
     }
 
@@ -240,6 +250,7 @@ impl<'a> Parser<'a> {
                 return self.call("_slice", vec![term, first, last]);
             }
         };
+
         let step = if self.accept("?") { optional(step) } else { step };
         Ok(if matches!(&term, Filter::Pipe(stages) if stages.is_empty()) {
             step
@@ -290,6 +301,7 @@ impl<'a> Parser<'a> {
         } else {
             self.expect("end").map(|()| IDENTITY)?
         };
+
         Ok(Filter::If([condition, then, otherwise].into()))
     }
 
@@ -306,10 +318,12 @@ impl<'a> Parser<'a> {
                 }
                 _ => return Err(self.unexpected()),
             });
+
             if self.peek() != "}" {
                 self.expect(",")?;
             }
         }
+
         self.call("_object", parts)
     }
 
@@ -321,14 +335,17 @@ impl<'a> Parser<'a> {
             while !matches!(self.rest.as_bytes().get(length..), None | Some([b'"', ..] | [b'\\', b'(', ..])) {
                 length += 1 + usize::from(self.rest.as_bytes().get(length) == Some(&b'\\'));
             }
+
             let (literal, rest) = self.rest.split_at_checked(length).ok_or("a string has no closing quote")?;
             let literal = crate::json::parse(format!("\"{literal}\"").as_bytes()).ok_or_else(|| self.unexpected())?;
             parts.push(Filter::Literal(literal));
             self.rest = &rest[1..];
+
             if rest.starts_with('"') {
                 parts.reverse();
                 return if parts.len() == 1 { Ok(parts.remove(0)) } else { self.call("_interpolate", parts) };
             }
+
             parts.push(self.primary()?);
         }
     }

@@ -61,6 +61,7 @@ impl Runner<'_> {
     fn run(mut self, filter: &Filter, input: &Item, out: &mut Vec<Item>) -> Evaluated<()> {
         self.depth += 1;
         self.charge(input)?;
+
         match filter {
             _ if self.depth > DEPTH_MAX => Err(RuleError::OverWorkLimit),
             Filter::Literal(value) => self.emit(value.clone(), out),
@@ -120,6 +121,7 @@ impl Runner<'_> {
     /// The outputs before an error still pass through the later stages, because `try` keeps them.
     fn pipe(self, stages: &[Filter], input: &Item, out: &mut Vec<Item>) -> Evaluated<()> {
         self.context.work.spend(stages.len())?;
+
         let mut items = vec![input.clone()];
         let mut result = Ok(());
         for stage in stages {
@@ -128,6 +130,7 @@ impl Runner<'_> {
                 other => other?,
             }
         }
+
         out.extend(items);
         result
     }
@@ -147,6 +150,7 @@ impl Runner<'_> {
             }
             out.push(state);
         }
+
         Ok(())
     }
 
@@ -172,6 +176,7 @@ impl Runner<'_> {
                 _ => {}
             }
         }
+
         Err(invalid(format!("{name} is not defined")))
     }
 
@@ -192,9 +197,11 @@ impl Runner<'_> {
                 combination = combination / choice.len();
                 self.context.work.read(value)?;
             }
+
             self.context.work.read(&input.value)?;
             self.emit(builtin(self.context, &input.value, &values)?, out)?;
         }
+
         Ok(())
     }
 }

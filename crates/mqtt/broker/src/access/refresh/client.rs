@@ -92,34 +92,41 @@ impl ClientRefresher {
         let _turn = self.locks[hash as usize % CLIENT_LOCKS].lock().await;
         let original = &client.identity.account;
         let current = original.refreshed().unwrap_or_else(|| original.clone());
+
         // Expired credentials would be rejected, although the device may already have new ones.
         let is_expired = current.expires_at_ms.is_some_and(|at| at <= wall_clock().unix_ms());
         let Some(login) = saved_login(client).filter(|_| !is_expired) else {
             // The backend has revoked nothing, so the session keeps its will and its subscriptions.
             return Ok(Refreshed::Deferred);
         };
+
         let reloaded = {
             let _permit = self.backend_requests.acquire().await;
             self.access.admission.reload_login(&login).await.map_err(|_| Failure::Backend)?
         };
+
         let (account, rejection) = apply_to(&current, reloaded);
         let mut has_changed = (account.superuser, &account.own_rules) != (current.superuser, &current.own_rules);
         if has_changed || account.expires_at_ms != current.expires_at_ms {
             login.replace(account.clone());
         }
+
         let identity = SessionIdentity { account, source: client.identity.source };
+
         // An inbox has only the rules for subscriptions, so a comparison would miss a change that affects the will.
         let is_from_inbox = original.login.is_none();
         let is_outdated = is_from_inbox || !login.is_replicated();
         if is_outdated {
             self.recheck_subscriptions(client);
         }
+
         // The will must change before the connection closes, which triggers it.
         let is_will_current =
             !is_outdated || self.wills.replace_owner(&client.id, client.epoch, &identity).await.is_some();
         if let Location::Connected(connection) = &client.location {
             self.enforce(connection, &identity.account, rejection.as_deref());
         }
+
         if is_outdated {
             let has_written = self.update_inbox(client, &identity).await.filter(|_| is_will_current);
             let has_written = has_written.ok_or(Failure::Replication)?;
@@ -128,6 +135,7 @@ impl ClientRefresher {
             }
             login.mark_replicated();
         }
+
         Ok(match rejection {
             Some(_) => Refreshed::Revoked,
             None if has_changed => Refreshed::Changed,
@@ -173,12 +181,14 @@ impl ClientRefresher {
             let Some(mut session) = session.filter(|session| session.epoch == client.epoch) else {
                 return Some(has_written);
             };
+
             if session.identity != bytes {
                 let step = InboxMaintenance::SetIdentity(client.id.clone(), client.epoch, bytes.clone());
                 inboxes.propose_maintenance(&client.id, step).await.ok()?;
                 session.identity = bytes.clone();
                 has_written = true;
             }
+
             let suspended = inboxes.suspended_filters(&client.id).await.ok()?;
             match self.access.required_changes(&session, &suspended, self.access.filter_at_delivery).pop() {
                 // A connection proposes its suspensions itself.
@@ -189,6 +199,7 @@ impl ClientRefresher {
                 _ => return Some(has_written),
             }
         }
+
         None
     }
 }
@@ -206,6 +217,7 @@ fn saved_login(Client { id, identity, .. }: &Client) -> Option<Arc<SavedLogin>> 
             user_properties: &[],
             rejection: None,
         };
+
         let is_enough = account.origin == AccountOrigin::Database;
         is_enough.then(|| Arc::new(SavedLogin::new(DATABASE_AUTHENTICATOR, &presented, None)))
     })

@@ -43,14 +43,17 @@ impl Job {
     pub(super) async fn run(self: Arc<Self>) {
         self.refresher.access.admission.invalidate_cached_logins();
         self.refresher.access.logins.wait_for_earlier().await;
+
         let clients = self.local_clients();
         let done: BTreeSet<ClientId> = clients.iter().map(|client| client.id.clone()).collect();
         self.refresh_all(clients).await;
+
         let listed = self.refresh_inboxes(&done).await;
         let mut progress = self.progress.lock();
         if listed.is_err() {
             progress.error = Some("the offline sessions cannot be listed without a quorum".to_owned());
         }
+
         progress.is_running = false;
     }
 
@@ -61,12 +64,14 @@ impl Job {
             Some(client_id) => access.registry.connection_of(client_id).into_iter().collect(),
             None => access.registry.connections(),
         };
+
         let connected = connections.into_iter().map(|connection| Client {
             id: connection.client_id.clone(),
             epoch: connection.epoch,
             identity: SessionIdentity { account: connection.account.clone(), source: connection.source },
             location: Location::Connected(connection),
         });
+
         let is_selected = |Client { id, identity, .. }: &Client| {
             identity.account.login.is_some() && selector.matches(id, &identity.account.username)
         };
@@ -81,6 +86,7 @@ impl Job {
             self.refresh_all(self.offline_clients(found.as_slice(), done)).await;
             return Ok(());
         }
+
         for group in log.groups() {
             let mut after = None;
             loop {
@@ -90,6 +96,7 @@ impl Job {
                 self.refresh_all(self.offline_clients(&page, done)).await;
             }
         }
+
         Ok(())
     }
 
@@ -98,6 +105,7 @@ impl Job {
         let RefreshRequest { selector, nodes, .. } = &self.request;
         let client = |SessionView { client_id, epoch, username, identity, node, .. }: &SessionView| {
             let responsible = if nodes.contains(node) { Some(*node) } else { nodes.first().copied() };
+
             // A connection that is not in `done` has logged in after the refresh began.
             if responsible != self.node
                 || !selector.matches(client_id, username)
@@ -106,6 +114,7 @@ impl Job {
             {
                 return None;
             }
+
             let SessionIdentity { account, source } = SessionIdentity::from_bytes(username, identity)?;
             let account = access.logins.find_offline(client_id, *epoch).unwrap_or(account);
             matches!(account.origin, AccountOrigin::Database | AccountOrigin::Service).then(|| Client {
@@ -115,6 +124,7 @@ impl Job {
                 location: Location::Inbox,
             })
         };
+
         sessions.iter().filter_map(client).collect()
     }
 
@@ -129,6 +139,7 @@ impl Job {
             tokio::task::yield_now().await;
             Err(Failure::Backend)
         };
+
         let mut progress = self.progress.lock();
         match result {
             Ok(Refreshed::Unchanged) => progress.counts.unchanged += 1,
@@ -142,6 +153,7 @@ impl Job {
                 return;
             }
         }
+
         self.failures_in_a_row.store(0, Relaxed);
     }
 }

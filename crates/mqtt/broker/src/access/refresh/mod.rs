@@ -59,6 +59,7 @@ impl LoginRefreshes {
         let request = &PeerRequest::RefreshLogins(Box::new(job.request.clone()));
         let mut peers = job.request.nodes.clone();
         peers.retain(|node| Some(*node) != self.local_node());
+
         let poll = |node: NodeId| async move {
             (node, self.peer_client.request_one(node, request, PEER_REQUEST_TIMEOUT).await)
         };
@@ -70,6 +71,7 @@ impl LoginRefreshes {
                 _ => total.unresponsive.push(node),
             }
         }
+
         Some(total)
     }
 
@@ -79,14 +81,17 @@ impl LoginRefreshes {
         if let Some(job) = jobs.kept.iter().find(|job| job.request.id == request.id) {
             return Some(job.progress());
         }
+
         while jobs.tasks.try_join_next().is_some() {}
         if jobs.tasks.len() >= RUNNING_MAX {
             return None;
         }
+
         if jobs.kept.len() >= KEPT_MAX {
             let finished = jobs.kept.iter().position(|job| !job.progress().is_running)?;
             jobs.kept.remove(finished);
         }
+
         let job = Arc::new(Job::new(request, self.local_node(), self.refresher.clone()));
         jobs.kept.push_back(job.clone());
         jobs.tasks.spawn(job.clone().run());

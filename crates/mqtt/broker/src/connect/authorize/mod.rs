@@ -155,6 +155,7 @@ impl ConnectAuthorizer {
                 ClientIdDenial::Disabled => ConnectRefusal::NotAuthorized,
                 ClientIdDenial::Reserved | ClientIdDenial::OtherUser => ConnectRefusal::OtherAccount,
             };
+
             let Denial { why, detail } =
                 Denial::new(RefusedAction::Connect, refusal.name(), None, denial.description().to_owned());
             rejection.set_denied(why, detail);
@@ -288,6 +289,7 @@ impl ConnectAuthorizer {
             user_properties: &request.user_properties,
             rejection: Some(rejection),
         };
+
         self.admission.authenticate_mqtt(&presented).await.map_err(|error| match error {
             // The response is the same as after a correct password, so it does not confirm a guess.
             AuthError::Rejected if self.has_blocked_certificate(from) => ConnectRefusal::RevokedCertificate,

@@ -76,6 +76,7 @@ impl GroupMaintainer {
         let mut running = FuturesUnordered::new();
         let mut ticks = tokio::time::interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
         while self.inboxes.log.is_some() {
             tokio::select! {
                 biased;
@@ -85,6 +86,7 @@ impl GroupMaintainer {
                     if chores != PendingMaintenance::default() && busy.insert((link.id, TaskKind::Sessions)) {
                         running.push(self.run_pending_work(link, chores).map(|_| (link.id, TaskKind::Sessions)).boxed());
                     }
+
                     let backlogs = self.shared_backlogs(link);
                     if !backlogs.is_empty() && busy.insert((link.id, TaskKind::Transfers)) {
                         running.push(self.move_backlogs(link, backlogs).map(|()| (link.id, TaskKind::Transfers)).boxed());
@@ -104,6 +106,7 @@ impl GroupMaintainer {
                 overflows: state.overflows(OVERFLOW_BATCH),
             };
         });
+
         chores
     }
 
@@ -114,20 +117,25 @@ impl GroupMaintainer {
         {
             self.session_events.report_ended_inboxes(sessions);
         }
+
         // Only a node that is serving and has current routes knows all subscribers.
         let incarnation = self.lease.serving().filter(|_| self.peers.inbox_routes_pending().is_none())?;
+
         if !chores.overflows.is_empty() {
             self.session_events.report_overflows(&chores.overflows);
             housekeep(InboxMaintenance::DropsReported(chores.overflows.into_iter().map(|one| one.client_id).collect()))
                 .await?;
         }
+
         chores.has_orphans.then_some(())?;
+
         let ask = InboxReadRequest {
             reader: Reader::Orphans,
             from: 0,
             max_messages: ORPHAN_BATCH.0,
             max_bytes: ORPHAN_BATCH.1,
         };
+
         let page = link.log.read(link.id, LogIndex(0), vec![ask]).await.ok()?.pop()??;
         let (expired, orphans): (Vec<_>, Vec<_>) =
             page.items.into_iter().partition(|item| item.expires_in_ms == Some(0));
@@ -139,6 +147,7 @@ impl GroupMaintainer {
             }
         }))
         .await;
+
         self.lease.until_resumed(incarnation).await.then_some(())?;
         housekeep(InboxMaintenance::RemoveOrphans(page.next)).await.map(drop)
     }

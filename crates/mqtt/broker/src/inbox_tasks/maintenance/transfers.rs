@@ -27,6 +27,7 @@ impl GroupMaintainer {
                 backlogs = state.shared_backlogs();
             }
         });
+
         let is_connected_inbox =
             |(home, is_connected): &(Destination, bool)| *is_connected && matches!(home, Destination::Inboxes(_));
         backlogs
@@ -54,6 +55,7 @@ impl GroupMaintainer {
                 capacities.push((group, member_capacity(link, group, &filter).await));
             }
         }
+
         let transfer = async |from_offline: bool| {
             let mut has_target = false;
             for &(to, MemberCapacity { connected, all }) in &capacities {
@@ -65,15 +67,19 @@ impl GroupMaintainer {
                     let _ = link.log.propose_maintenance(link.id, InboxMaintenance::Transfer(Box::new(transfer))).await;
                 }
             }
+
             has_target
         };
+
         if transfer(true).await || !has_parked {
             return;
         }
+
         // Suspended members have no route, but the backlog must be there when they resume.
         if homes.is_empty() && may_have_members(link, &filter).await {
             return;
         }
+
         let is_node = |(home, _): &(Destination, bool)| !matches!(home, Destination::Inboxes(_));
         let is_offered =
             (homes.is_empty() || homes.iter().any(is_node)) && self.offer_parked(link, &filter, &homes).await.is_some();
@@ -92,6 +98,7 @@ impl GroupMaintainer {
             max_messages: PAGE_MESSAGES,
             max_bytes: PAGE_BYTES,
         };
+
         let page = link.log.read(link.id, LogIndex(0), vec![ask]).await.ok()?.pop()??;
         let inboxes = link.log.groups().into_iter().map(Destination::Inboxes);
         let unserved = UnservedGroup { group: filter.clone(), tried: inboxes.collect(), client_hash: 0 };
@@ -110,10 +117,13 @@ impl GroupMaintainer {
             {
                 break;
             }
+
             below = Some(item.number + 1);
         }
+
         let mut member = None;
         link.log.inspect_if_leader(link.id, &mut |state, _| member = state.parked_by(filter));
+
         let subject = member.map_or_else(|| LossSubject::SharedSubscription(filter.clone()), LossSubject::Client);
         self.lease.until_resumed(incarnation).await.then_some(())?;
         link.log.propose_maintenance(link.id, InboxMaintenance::Unpark(filter.clone(), below?)).await.ok()?;
@@ -126,10 +136,12 @@ impl GroupMaintainer {
 async fn may_have_members(link: &GroupLink, filter: &Arc<str>) -> bool {
     let query = Query::HasMembers(filter.clone());
     let groups = link.log.groups();
+
     // Every maintenance pass repeats this check during a suspension, so try the local replicas first.
     if groups.iter().any(|group| link.log.query_local(*group, &query) == Some(InboxQueryResponse::HasMembers(true))) {
         return true;
     }
+
     let responses = join_all(groups.into_iter().map(|group| link.log.query(group, query.clone()))).await;
     !responses.iter().all(|response| matches!(response, Ok((_, InboxQueryResponse::HasMembers(false)))))
 }
@@ -138,12 +150,14 @@ async fn may_have_members(link: &GroupLink, filter: &Arc<str>) -> bool {
 /// does not respond.
 async fn member_capacity(link: &GroupLink, group: InboxGroup, filter: &Arc<str>) -> MemberCapacity {
     let query = Query::MemberCapacity(filter.clone());
+
     // While the members' queues are full, every maintenance pass repeats this query. To keep it cheap, trust the local
     // replica when it reports no free capacity.
     if matches!(link.log.query_local(group, &query), Some(InboxQueryResponse::MemberCapacity(local)) if local.all.is_empty())
     {
         return MemberCapacity::default();
     }
+
     match link.log.query(group, query).await {
         Ok((_, InboxQueryResponse::MemberCapacity(capacity))) => capacity,
         _ => MemberCapacity::default(),

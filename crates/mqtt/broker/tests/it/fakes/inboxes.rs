@@ -48,9 +48,11 @@ impl FakeInboxes {
         let command = Command { now: NOW, steps: vec![step] };
         let outcome = log.state.apply(index, &command).remove(0);
         log.entries.push(command);
+
         for (loss, count) in log.state.take_losses() {
             self.losses.record(loss, count);
         }
+
         self.applied.send_replace(index);
         match outcome {
             StepOutcome::Batch(mut outcomes) => outcomes.remove(0),
@@ -113,10 +115,12 @@ impl InboxLog for FakeInboxes {
             let message: Option<Arc<_>> = Option::map(message, at);
             Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay }
         };
+
         let read = |ask| {
             let Page { items, next, has_more, missed_events } = log.state.read(ask, NOW)?;
             Some(Page { items: items.into_iter().map(fetch).collect(), next, has_more, missed_events })
         };
+
         Ok(asks.iter().map(read).collect())
     }
 

@@ -156,6 +156,7 @@ impl Admission for FakeAdmission {
         if let Some(account) = self.account.get() {
             return Ok(account.clone());
         }
+
         let created_after = *self.last_deletion.lock().unwrap();
         match *self.auth_error.lock().unwrap() {
             Some(error) => Err(error),

@@ -75,9 +75,11 @@ impl PeerPublisher for FakePeers {
                 }
             }
         }
+
         if spread.local.plain {
             self.publish_to_peers(message, Vec::new());
         }
+
         let answer = self.answer.lock().unwrap().take();
         let nodes = usize::from(answer.is_some() || !unserved.is_empty());
         let acks = Box::pin(async {
@@ -86,6 +88,7 @@ impl PeerPublisher for FakePeers {
             }
             PeerAcks { unserved, ..PeerAcks::default() }
         });
+
         PendingAcks { nodes, acks }.into_ready()
     }
 

@@ -85,11 +85,13 @@ impl RetainedStore for FakeRetained {
         if self.failures.fetch_update(Ordering::SeqCst, Ordering::SeqCst, fails).is_ok() {
             return Err(RetainedReadError::NoQuorum);
         }
+
         let page = self.page(filter, &from);
         let late = self.late.lock().unwrap().take();
         if let Some(late) = late {
             late.await.unwrap();
         }
+
         self.pages.send_modify(|pages| *pages += 1);
         Ok(page)
     }
@@ -100,6 +102,7 @@ impl FakeRetained {
         let kept = self.kept.lock().unwrap();
         let pages: Vec<_> = kept.chunks(2).collect();
         let page = pages.get(usize::from(from.partition.0)).copied().unwrap_or_default();
+
         let is_last = |m: &Arc<Message>| RetainedPosition::after_topic(from.partition, &m.topic) == *from;
         let rest = &page[page.iter().rposition(is_last).map_or(0, |place| place + 1)..];
         let messages: Vec<_> = rest.iter().filter(|m| begins_as(filter, &m.topic)).map(|m| Message::clone(m)).collect();
@@ -107,6 +110,7 @@ impl FakeRetained {
             true => (0..messages.len()).map(|place| (place, Duration::ZERO)).collect(),
             false => Vec::new(),
         };
+
         let following = PartitionId(from.partition.0 + 1);
         let next = usize::from(following.0) < pages.len();
         RetainedPage { messages, recent, next: next.then_some(RetainedPosition { partition: following, within: None }) }

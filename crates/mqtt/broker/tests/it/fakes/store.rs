@@ -152,9 +152,11 @@ impl PresenceStore for FakeStore {
         let epoch = Epoch(self.next_epoch.fetch_add(1, Ordering::SeqCst));
         let session = self.session_of(&details, epoch);
         self.asked.lock().unwrap().push(details);
+
         let mut abandoned = Abandoned(self, false);
         held.wait_for(|held| !held).await.unwrap();
         abandoned.1 = true;
+
         match *self.refuse.lock().unwrap() {
             Some(error) => Err(error),
             None => Ok(ClaimGranted {
@@ -214,8 +216,10 @@ impl PresenceStore for FakeStore {
         if let Some(answer) = self.status.lock().unwrap().clone() {
             return answer;
         }
+
         let elsewhere = self.elsewhere.lock().unwrap();
         let asked = self.asked.lock().unwrap();
+
         // The claim of place n was given epoch n + 1.
         let last = asked.iter().rposition(|details| details.client_id == client_id);
         let here = last.map(|place| Epoch(u64::try_from(place).unwrap() + 1));

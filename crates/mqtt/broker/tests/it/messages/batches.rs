@@ -26,6 +26,7 @@ async fn a_batch_charges_its_publishes_and_deliveries_with_one_call() {
     let writer = world.connect("w").await;
     world.subscribe(&reader, "t");
     world.admission.quota.set(1000).unwrap();
+
     let charged = || (world.admission.charges.load(SeqCst), world.admission.charged.load(SeqCst));
     world.broker.delivery.in_batch(|_| {
         for topic in ["t", "t", "unread", "forbidden"] {
@@ -33,6 +34,7 @@ async fn a_batch_charges_its_publishes_and_deliveries_with_one_call() {
         }
     });
     assert_eq!(charged(), (1, 5));
+
     world.broker.delivery.in_batch(|_| ());
     world.publish(writer.connection(), &message("unread"));
     assert_eq!(charged(), (2, 6), "no credit outlasts its batch");
@@ -44,6 +46,7 @@ async fn a_batch_that_reaches_the_limit_admits_exactly_the_quota() {
         let world = World::default();
         let writer = world.connect("w").await;
         world.admission.quota.set(quota).unwrap();
+
         let publish = |_| world.publish(writer.connection(), &message("t"));
         let outcomes: Vec<_> = world.broker.delivery.in_batch(|_| (0..64).map(publish).collect());
         assert_eq!(outcomes[..quota], vec![PublishOutcome::Accepted { matched: false }; quota]);
@@ -57,6 +60,7 @@ async fn wake_ups_of_a_batch(subscribers: usize) -> (usize, usize) {
     let world = World::default();
     let wake_ups = Arc::new(WakeUps::default());
     let mut readers = Vec::new();
+
     let writer = world.connect("w").await;
     let waker = Waker::from(wake_ups.clone());
     for number in 0..subscribers {
@@ -65,14 +69,17 @@ async fn wake_ups_of_a_batch(subscribers: usize) -> (usize, usize) {
         assert!(reader.connection().poll_next(&mut Context::from_waker(&waker), true).is_pending());
         readers.push(reader);
     }
+
     let early = world.broker.delivery.in_batch(|_| {
         for topic in ["a", "b", "c"] {
             world.publish(writer.connection(), &message(topic));
         }
         wake_ups.0.load(SeqCst)
     });
+
     let total = wake_ups.0.load(SeqCst);
     assert!(readers.iter().all(|reader| topics(reader.connection()) == ["a", "b", "c"]));
+
     (early, total)
 }
 
@@ -105,6 +112,7 @@ async fn a_change_in_the_middle_of_a_batch_applies_to_its_next_message() {
     let publish = || world.publish(writer.connection(), &message("t"));
     world.broker.delivery.in_batch(|_| {
         assert_eq!(publish(), PublishOutcome::Accepted { matched: false });
+
         for filter in ["t", "#", "$share/g/+"] {
             world.subscribe(&reader, filter);
             assert_eq!(publish(), PublishOutcome::Accepted { matched: true }, "{filter}");
@@ -113,6 +121,7 @@ async fn a_change_in_the_middle_of_a_batch_applies_to_its_next_message() {
             world.subscribe(&reader, &format!("other/{filter}"));
             assert_eq!(publish(), PublishOutcome::Accepted { matched: false }, "{filter}");
         }
+
         world.admission.forbid(Some("t"));
         assert_eq!(publish(), PublishOutcome::NotAuthorized);
     });

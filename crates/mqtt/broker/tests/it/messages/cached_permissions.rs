@@ -37,6 +37,7 @@ async fn the_policies_are_evaluated_once_until_they_change() {
     let client = world.connect("a").await;
     assert!((0..10).all(|bytes| is_allowed(&world, &client, &of_size(bytes))));
     assert_eq!(world.admission.permission_checks.load(SeqCst), 1);
+
     for forbidden in [Some("t"), None, Some("t")] {
         world.admission.forbid(forbidden);
         assert_eq!(is_allowed(&world, &client, &message("t")), forbidden.is_none());
@@ -77,6 +78,7 @@ async fn a_refreshed_login_applies_to_the_next_message() {
     });
     let (username, password, certificate, rejection) = Default::default();
     let client_id = "a";
+
     let source = peer().ip();
     let user_properties = &[];
     let presented =
@@ -84,11 +86,14 @@ async fn a_refreshed_login_applies_to_the_next_message() {
     let login = Arc::new(SavedLogin::new("http", &presented, None));
     let plain = Account::new("user0", Role::Client);
     world.admission.account.set(Arc::new(Account { login: Some(login.clone()), ..plain.clone() })).unwrap();
+
     let client = world.connect(client_id).await;
     let small_and_large = || [0, PAYLOAD_BYTES_MAX + 1].map(|bytes| is_allowed(&world, &client, &of_size(bytes)));
     assert_eq!(small_and_large(), [true, true]);
+
     login.replace(Arc::new(account_with_size_rule()));
     assert_eq!(small_and_large(), [true, false]);
+
     login.replace(Arc::new(plain));
     assert_eq!(small_and_large(), [false, false]);
 }
@@ -101,6 +106,7 @@ async fn a_permission_passes_to_no_other_connection_broker_or_address() {
     assert!(is_allowed(&world, &client, &message("t")));
     assert!(!is_allowed(&world, &world.connect("b").await, &message("t")));
     assert!(!is_allowed(&neighbour, &neighbour.connect("a").await, &message("t")));
+
     world.broker.access.recheck_after_migration(client.connection(), [10, 0, 0, 2].into());
     assert!(!is_allowed(&world, &client, &message("t")));
 }

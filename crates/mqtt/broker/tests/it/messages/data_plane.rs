@@ -36,6 +36,7 @@ async fn a_publish_is_delivered_before_its_response_and_charged_once() {
     let a = world.connect("a").await;
     assert_eq!(publish(&world, &message("t")).await, Ok(PublishAccepted { matched: false }));
     assert_eq!(world.admission.charged.load(Ordering::SeqCst), 1);
+
     world.subscribe(&a, "t");
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
         assert_eq!(publish(&world, &message_at("t", qos)).await, Ok(PublishAccepted { matched: true }));
@@ -50,13 +51,16 @@ async fn an_acknowledged_message_waits_for_the_other_nodes_and_for_the_lease() {
     let world = World::default();
     let (answer, held) = oneshot::channel();
     *world.peers.answer.lock().unwrap() = Some(held);
+
     let mut publishing =
         Box::pin(world.broker.data_plane.clone().publish(from(), Message::clone(&message_at("t", QoS::AtLeastOnce))));
     assert!(poll(&mut publishing).is_pending());
+
     world.lease.lose();
     answer.send(true).unwrap();
     assert_eq!(publishing.await, Err(PublishError::Unavailable { may_have_happened: true }));
     assert_eq!(publish(&world, &message("t")).await, Err(PublishError::NotServing));
+
     world.lease.begin_next();
     assert_eq!(publish(&world, &message("t")).await, Ok(PublishAccepted { matched: false }));
 }
@@ -66,10 +70,12 @@ async fn a_rejected_publish_is_not_delivered_and_a_forbidden_one_is_not_charged(
     let world = World::default();
     let a = world.connect("a").await;
     world.subscribe(&a, "#");
+
     for topic in ["forbidden/x", "$SYS/broker/version", "$events/client_connected", "$share/g/t"] {
         assert_eq!(publish(&world, &message(topic)).await, Err(PublishError::NotAuthorized), "{topic}");
     }
     assert_eq!(world.admission.charged.load(Ordering::SeqCst), 0);
+
     world.admission.over_quota.store(true, Ordering::SeqCst);
     let refusal = QuotaRefusal::OverQuota { retry_after_ms: 1_000 };
     assert_eq!(publish(&world, &message("t")).await, Err(PublishError::Quota(refusal)));
@@ -83,6 +89,7 @@ async fn a_retained_message_is_committed_before_delivery_at_any_qos() {
     let world = World::with(Extensions { retained: Some(store.clone()), ..Extensions::default() });
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
+
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
         let retained = Message { retain: true, ..Message::clone(&message_at("t", qos)) };
         for (error, expected) in [
@@ -95,6 +102,7 @@ async fn a_retained_message_is_committed_before_delivery_at_any_qos() {
             assert_eq!(publish(&world, &retained).await, Err(expected), "{qos:?} {error:?}");
         }
         assert_eq!(deliveries(a.connection()).len(), 0, "what is refused leaves no trace");
+
         *store.refuse.lock().unwrap() = None;
         store.kept.lock().unwrap().clear();
         assert_eq!(publish(&world, &retained).await, Ok(PublishAccepted { matched: true }));
@@ -108,9 +116,11 @@ async fn a_publisher_disconnect_does_not_cancel_an_in_flight_message() {
     let world = World::with(Extensions { retained: Some(store.clone()), ..Extensions::default() });
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
+
     let retained = Message { retain: true, ..Message::clone(&message_at("t", QoS::AtLeastOnce)) };
     let mut publishing = Box::pin(world.broker.data_plane.clone().publish(from(), retained));
     assert!(poll(&mut publishing).is_pending());
+
     drop(publishing);
     assert_eq!(arrived(a.connection(), 1).await.len(), 1);
     assert_eq!(store.kept.lock().unwrap().len(), 1);
@@ -124,13 +134,17 @@ async fn a_message_for_one_client_goes_to_its_connection_or_its_node() {
     *world.store.status.lock().unwrap() = Some(Ok(status(true, b.connection().epoch().0, "here")));
     assert_eq!(publish(&world, &message("x/p2p/b")).await, Ok(PublishAccepted { matched: true }));
     assert_eq!(deliveries(b.connection()).len(), 1);
+
     *world.store.status.lock().unwrap() = Some(Ok(status(true, 77, "n2")));
     assert_eq!(publish(&world, &message("x/p2p/b")).await, Ok(PublishAccepted { matched: true }));
+
     *owners.answer.lock().unwrap() = Some(Err(CallError::Unknown("cut".to_owned())));
     let unavailable = |may_have_happened| Err(PublishError::Unavailable { may_have_happened });
     assert_eq!(publish(&world, &message("x/p2p/b")).await, unavailable(true));
+
     *world.store.status.lock().unwrap() = Some(Err(StatusError::NoQuorum));
     assert_eq!(publish(&world, &message("x/p2p/b")).await, unavailable(false));
+
     *world.store.status.lock().unwrap() = Some(Ok(status(false, 77, "")));
     assert_eq!(publish(&world, &message("x/p2p/b")).await, Ok(PublishAccepted { matched: false }));
     assert_eq!(deliveries(b.connection()).len(), 0);
@@ -142,11 +156,13 @@ async fn a_keep_alive_change_is_recorded_and_sent_to_the_current_connection() {
     let a = world.connect("a").await;
     let epoch = a.connection().epoch();
     *world.store.status.lock().unwrap() = Some(Ok(status(true, epoch.0, "here")));
+
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Ok(()));
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 90).await, Ok(()));
     assert_eq!(*world.store.keep_alives.lock().unwrap(), [(id("a"), epoch, 120), (id("a"), epoch, 90)]);
     assert_eq!(next(a.connection()), Some(ConnectionCommand::KeepAlive(90)));
     assert_eq!(next(a.connection()), None);
+
     let later = Epoch(epoch.0 + 1);
     let refused = world.broker.data_plane.change_local_keep_alive(&id("a"), later, 60).await;
     assert_eq!(refused, Err(KeepAliveError::NotConnected), "another connection is meant");
@@ -159,13 +175,16 @@ async fn a_keep_alive_change_that_cannot_be_recorded_is_not_applied() {
     let a = world.connect("a").await;
     *world.store.status.lock().unwrap() = Some(Ok(status(true, a.connection().epoch().0, "here")));
     *world.store.keep_alive.lock().unwrap() = Some(Err(ClaimError::Busy));
+
     let unavailable = |may_have_happened| Err(KeepAliveError::Unavailable { may_have_happened });
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, unavailable(false));
     assert_eq!(next(a.connection()), None);
+
     // Queued, it will be on record, and is in force.
     *world.store.keep_alive.lock().unwrap() = Some(Err(ClaimError::Unavailable));
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, unavailable(true));
     assert_eq!(next(a.connection()), Some(ConnectionCommand::KeepAlive(120)));
+
     *world.store.keep_alive.lock().unwrap() = Some(Ok(false));
     assert_eq!(
         world.broker.data_plane.change_keep_alive(&id("a"), 60).await,
@@ -190,15 +209,20 @@ async fn a_request_to_a_remote_owner_carries_the_current_epoch() {
     *world.store.status.lock().unwrap() = Some(Ok(status(true, 40, "n2")));
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Ok(()));
     assert_eq!(*owners.sent.lock().unwrap(), [("n2".to_owned(), "a".to_owned(), Epoch(40))]);
+
     *owners.keep_alive.lock().unwrap() = Some(Err(KeepAliveError::Disabled));
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::Disabled));
+
     owners.sent.lock().unwrap().clear();
     *owners.keep_alive.lock().unwrap() = Some(Err(KeepAliveError::NotConnected));
+
     let gone = world.broker.data_plane.change_keep_alive(&id("a"), 120).await;
     assert_eq!(gone, Err(KeepAliveError::Unavailable { may_have_happened: false }));
     assert_eq!(owners.sent.lock().unwrap().len(), 3, "it may have moved meanwhile");
+
     *world.store.status.lock().unwrap() = Some(Ok(status(false, 40, "")));
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::NotConnected));
+
     *world.store.status.lock().unwrap() = Some(Err(StatusError::NoQuorum));
     let unknown = world.broker.data_plane.change_keep_alive(&id("a"), 120).await;
     assert_eq!(unknown, Err(KeepAliveError::LookupFailed(StatusError::NoQuorum)));

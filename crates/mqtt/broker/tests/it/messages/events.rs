@@ -34,14 +34,17 @@ async fn events_use_the_subscribed_qos_and_do_not_match_root_wildcards() {
         world.subscribe_at(&watcher, ["$events/#", "$events/+", CONNECTED][number], qos);
         watchers.push(watcher);
     }
+
     let other = world.connect("other").await;
     assert!(
         world.broker.events.has_subscribers(CONNECTED)
             && world.broker.events.has_subscribers("$events/client_disconnected")
     );
+
     world.subscribe(&other, "#");
     world.subscribe(&other, "+/client_connected");
     tell(&world, "car", 1);
+
     for (watcher, qos) in watchers.iter().zip(qos) {
         let got = deliveries(watcher.connection());
         assert_eq!(got.len(), 1);
@@ -51,6 +54,7 @@ async fn events_use_the_subscribed_qos_and_do_not_match_root_wildcards() {
         );
     }
     assert_eq!(topics(other.connection()), Vec::<String>::new());
+
     drop(watchers.pop());
     let world = World::default();
     let other = world.connect("other").await;
@@ -67,11 +71,13 @@ async fn a_shared_group_gets_each_event_once_with_client_affinity() {
         world.subscribe(&member, "$share/g/$events/#");
         members.push(member);
     }
+
     for round in 0..3 {
         for client in 0..60 {
             tell(&world, &format!("client-{client}"), round);
         }
     }
+
     let mut of_client: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (number, member) in members.iter().enumerate() {
         let got = payloads(member);
@@ -92,6 +98,7 @@ async fn event_dispatch_pauses_before_a_subscriber_queue_is_full() {
     let watcher = world.connect("watcher").await;
     world.subscribe(&watcher, "$events/#");
     deliveries(watcher.connection());
+
     let mut told = 0;
     for number in 0..100 {
         let eased = futures_util::FutureExt::now_or_never(world.broker.events.deliver(
@@ -101,8 +108,10 @@ async fn event_dispatch_pauses_before_a_subscriber_queue_is_full() {
         ))
         .unwrap();
         let Some(mut eased) = eased else { continue };
+
         told += 1;
         assert_eq!(poll(&mut eased), Poll::Pending);
+
         let got = payloads(&watcher);
         assert_eq!((got.len(), got.last()), (6, Some(&json("car", number))), "over the half");
         assert_eq!(poll(&mut eased), Poll::Ready(()), "it has room again");
@@ -118,10 +127,12 @@ async fn events_do_not_wait_for_retained_messages() {
     let watcher = world.connect("watcher").await;
     world.broker.retained.hold_live_messages(watcher.connection());
     world.subscribe(&watcher, "$events/#");
+
     for number in 0..100 {
         tell(&world, "car", number);
         assert_eq!(payloads(&watcher), [json("car", number)]);
     }
+
     world.broker.retained.release_live_messages(watcher.connection());
     assert_eq!(payloads(&watcher), Vec::<String>::new());
 }
@@ -131,6 +142,7 @@ async fn subscription_events_are_published_in_order() {
     let world = World::new(BrokerConfig { node_name: "n1".to_owned(), ..BrokerConfig::default() });
     let watcher = world.connect("watcher").await;
     world.subscribe(&watcher, "$events/#");
+
     let client = world.connect("car").await;
     for round in 0..10 {
         world.subscribe_at(&client, &format!("f/{round}"), QoS::AtLeastOnce);
@@ -139,10 +151,13 @@ async fn subscription_events_are_published_in_order() {
             Ok(vec![UnsubscribeResult::Removed, UnsubscribeResult::NotSubscribed])
         );
     }
+
     let mut telling = JoinSet::new();
     telling.spawn(Arc::clone(&world.broker.events).run());
+
     let got = arrived(watcher.connection(), 21).await;
     assert_eq!(got[0].message.topic, "$events/session_subscribed", "its own");
+
     for (round, pair) in got[1..].chunks(2).enumerate() {
         let told = pair.iter().map(|d| String::from_utf8(d.message.payload.clone()).unwrap()).collect::<Vec<_>>();
         let common = format!(
@@ -156,6 +171,7 @@ async fn subscription_events_are_published_in_order() {
             assert!(pair.iter().any(|d| d.message.topic == topic));
         }
     }
+
     telling.shutdown().await;
 }
 
@@ -165,15 +181,19 @@ async fn a_session_end_event_is_published_once_with_the_subscription_count() {
     let world = World::new(BrokerConfig { node_name: "n1".to_owned(), ..BrokerConfig::default() });
     let watcher = world.connect("watcher").await;
     world.subscribe(&watcher, "$events/session_ended");
+
     let without = world.connect("without").await;
     drop(without);
+
     let car = world.connect("car").await;
     for filter in ["a", "b/#", "$share/g/c"] {
         world.subscribe(&car, filter);
     }
+
     drop(car);
     let mut telling = JoinSet::new();
     telling.spawn(Arc::clone(&world.broker.events).run());
+
     let got = arrived(watcher.connection(), 1).await;
     let told = String::from_utf8(got[0].message.payload.clone()).unwrap();
     assert!(
@@ -183,6 +203,7 @@ async fn a_session_end_event_is_published_once_with_the_subscription_count() {
         "{told}"
     );
     assert_eq!(got.len(), 1);
+
     telling.shutdown().await;
 }
 
@@ -194,6 +215,7 @@ async fn event_dispatch_waits_for_a_briefly_stalled_subscriber() {
     let watcher = world.connect("watcher").await;
     world.subscribe(&watcher, "$events/#");
     deliveries(watcher.connection());
+
     let tell = |number| {
         futures_util::FutureExt::now_or_never(world.broker.events.deliver(CONNECTED, &id("car"), json("car", number)))
             .unwrap()
@@ -201,8 +223,10 @@ async fn event_dispatch_waits_for_a_briefly_stalled_subscriber() {
     let mut told: Vec<_> = (0..6).map(tell).collect();
     let mut waiting = told.pop().unwrap().expect("the queue is over the half");
     world.lease.pass(600);
+
     let mut next = tell(6).expect("an acknowledgement would wait for it no more");
     assert_eq!((poll(&mut waiting), poll(&mut next)), (Poll::Pending, Poll::Pending));
+
     world.lease.pass(4_400);
     assert!(tell(7).is_none(), "it may have died");
     assert_eq!(payloads(&watcher).len(), 8, "nothing was lost");
@@ -216,20 +240,25 @@ async fn a_subscriber_that_missed_events_gets_a_gap_notice_once_its_queue_has_sp
     let slow = world.connect("slow").await;
     let quick = world.connect("quick").await;
     let other = world.connect("other").await;
+
     for watcher in [&slow, &quick] {
         world.subscribe(watcher, "$events/#");
         deliveries(watcher.connection());
     }
+
     world.subscribe(&other, CONNECTED);
     for number in 0..30 {
         tell(&world, "car", number);
         assert_eq!(payloads(&quick).len(), 1);
     }
+
     let look = || world.broker.reconciler.reconcile(Vec::new(), Vec::new());
     look();
     assert_eq!(topics(slow.connection()), vec![CONNECTED; 10], "there was no room for the notice, either");
+
     look();
     assert_eq!(payloads(&slow), [r#"{"event":"events.gap","node":"","partition":null,"from":null,"to":null}"#]);
+
     look();
     assert_eq!(payloads(&slow), Vec::<String>::new(), "once");
     assert_eq!(payloads(&quick), Vec::<String>::new(), "it missed nothing");
@@ -243,8 +272,10 @@ async fn a_feed_gap_is_reported_to_notice_subscribers_except_shared_groups() {
     let member = world.connect("member").await;
     world.subscribe(&watcher, "$events/gap");
     world.subscribe(&member, "$share/g/$events/#");
+
     let to = FeedPosition { index: LogIndex(70_000), ordinal: 2 };
     world.broker.events.report_gap(MissingEvents { partition: PartitionId(3), from: None, to });
+
     let told = r#""partition":3,"from":null,"to":{"index":70000,"ordinal":2}}"#;
     let got = payloads(&watcher);
     assert!(got.len() == 1 && got[0].ends_with(told), "{got:?}");

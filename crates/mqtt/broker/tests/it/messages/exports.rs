@@ -23,8 +23,10 @@ fn node(log: &Arc<FakeInboxes>) -> World {
     let extensions = Extensions { inboxes: Some(log.clone()), ..Extensions::default() };
     set::<SinkKind>(&extensions.resources, SinkKind::example());
     set::<RuleKind>(&extensions.resources, json!({"sql": r#"SELECT * FROM "t""#, "sinks": ["out"]}));
+
     let world = World::with(extensions);
     *world.store.session.lock().unwrap() = Some(Epoch(1));
+
     let inboxes = vec![(InboxGroup(0), Recipients { plain: true, ..Recipients::default() })];
     *world.peers.spread.lock().unwrap() = Some(FanOut { inboxes, ..FanOut::local_only() });
     world
@@ -40,9 +42,11 @@ async fn publish(world: &World, from: &HeldClaim, dup: bool) -> PublishOutcome {
         topic_alias: None,
         has_subscription_id: false,
     };
+
     let event = Event::Packet(Packet::Publish(packet));
     drop(from.connection().with_session(|session| opened().handle(event, session, BootTime(0))));
     Arc::make_mut(&mut message).payload = vec![0; 12 << 20];
+
     let receipt = Receipt { packet_id, exactly_once: true };
     world.broker.publisher.publish(from.connection(), &message, Some(receipt)).outcome().await
 }
@@ -78,16 +82,20 @@ async fn a_very_large_qos_2_message_that_is_resent_to_another_node_is_exported_o
 async fn a_message_with_many_records_delays_the_next_one_until_they_are_stored() {
     let log = Arc::new(FakeInboxes::default());
     log.propose_maintenance(InboxGroup(0), InboxMaintenance::SetPolicy(QueuePolicy::DropNewest)).await.unwrap();
+
     let extensions = Extensions { inboxes: Some(log.clone()), ..Extensions::default() };
     set::<SinkKind>(&extensions.resources, SinkKind::example());
     set::<RuleKind>(&extensions.resources, json!({"sql": "FOREACH payload DO item FROM 't'", "sinks": ["out"]}));
+
     let world = World::with(extensions);
     let from = world.connect("a").await;
     log.held.send_replace(true);
     tokio::time::pause();
+
     for (count, is_delayed) in [(2, false), (100, true)] {
         let mut message = message_at("t", QoS::AtMostOnce);
         Arc::make_mut(&mut message).payload = json!(vec![0; count]).to_string().into_bytes();
+
         let dispatched = async {
             let mut progress = world.broker.publisher.publish(from.connection(), &message, None);
             while let PublishProgress::Preparing(step) = progress {

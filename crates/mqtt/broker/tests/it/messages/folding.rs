@@ -23,14 +23,17 @@ async fn fleet() -> Fleet {
     let board = Arc::new(FakeBoard::default());
     let scale_out = Arc::new(ScaleOut::default());
     scale_out.set_pattern_routes(true);
+
     let world =
         World::with(Extensions { routes: Some(board.clone()), scale_out: scale_out.clone(), ..Extensions::default() });
     *world.store.history.lock().unwrap() = Some(ClaimHistory::default());
+
     let mut unfolded = Vec::new();
     for number in 0..FOLD_THRESHOLD {
         unfolded.push(device(&world, &number.to_string()).await);
         assert_eq!(board.told(), [format!("+d/{number}")]);
     }
+
     Fleet { world, board, scale_out, unfolded }
 }
 
@@ -47,9 +50,11 @@ async fn a_folded_subscription_receives_only_its_own_topic_and_releases_its_patt
     let b = device(&world, "b").await;
     world.broker.delivery.deliver_local(message("d/a"));
     assert_eq!([topics(a.connection()).len(), topics(b.connection()).len()], [1, 0]);
+
     world.broker.subscriber.unsubscribe(a.connection(), &["d/a".to_owned()], &[]).unwrap();
     b.release(DisconnectReason::Normal);
     assert_eq!(board.told(), ["+d/{id}", "+d/{id}", "-d/{id}", "-d/{id}"]);
+
     drop(unfolded);
     world.subscribe(&a, "d/a");
     assert_eq!(board.told().last().unwrap(), "+d/a");
@@ -62,6 +67,7 @@ async fn a_subscription_keeps_its_route_when_it_is_replaced_or_folding_stops() {
     world.subscribe_at(&unfolded[0], "d/0", QoS::AtLeastOnce);
     scale_out.set_pattern_routes(false);
     world.subscribe_at(&a, "d/a", QoS::AtLeastOnce);
+
     let b = device(&world, "b").await;
     drop((a, b));
     assert_eq!(board.told(), ["+d/{id}", "+d/b", "-d/{id}", "-d/b"]);

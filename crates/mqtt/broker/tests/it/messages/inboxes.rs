@@ -35,8 +35,10 @@ impl Node {
             ..Extensions::default()
         });
         *world.store.session.lock().unwrap() = session;
+
         let inboxes = vec![(InboxGroup(0), Recipients { plain: true, ..Recipients::default() })];
         *world.peers.spread.lock().unwrap() = Some(FanOut { inboxes, ..FanOut::local_only() });
+
         let _tasks = JoinSet::from_iter([world.broker.clone().run_inbox_tasks()]);
         Node { world, log, board, _tasks }
     }
@@ -85,9 +87,11 @@ async fn a_publisher_is_acknowledged_after_the_commit_and_the_subscriber_gets_on
     let held = node.connect().await;
     node.subscribe(&held, QoS::AtLeastOnce).await;
     node.log.held.send_replace(true);
+
     let mut verdict = node.publish(&held, "t", QoS::AtLeastOnce, 1);
     arrived(held.connection(), 1).await;
     assert!(poll(&mut verdict).is_pending());
+
     node.log.held.send_replace(false);
     assert_eq!(verdict.await, ACCEPTED);
     assert!(topics(held.connection()).is_empty());
@@ -108,13 +112,16 @@ async fn qos_2_messages_that_wait_for_another_node_are_noted_in_order_before_the
     let node = Node::new(Some(Epoch(1)));
     let held = node.connect().await;
     node.subscribe(&held, QoS::ExactlyOnce).await;
+
     let (answer, awaited) = oneshot::channel();
     *node.world.peers.answer.lock().unwrap() = Some(awaited);
     drop((node.publish(&held, "1", QoS::ExactlyOnce, 1), node.publish(&held, "2", QoS::ExactlyOnce, 2)));
     held.release(DisconnectReason::ConnectionLost);
+
     let mut next = Box::pin(node.connect());
     assert!(poll(&mut next).is_pending());
     assert_eq!(node.log.counts().messages, 0);
+
     answer.send(true).unwrap();
     assert_eq!(topics(next.await.connection()), ["1", "2"]);
 }
@@ -124,11 +131,14 @@ async fn a_change_to_qos_0_keeps_a_qos_2_message_that_waits_for_another_node() {
     let node = Node::new(Some(Epoch(1)));
     let held = node.connect().await;
     node.subscribe(&held, QoS::ExactlyOnce).await;
+
     let (answer, awaited) = oneshot::channel();
     *node.world.peers.answer.lock().unwrap() = Some(awaited);
+
     let verdict = node.publish(&held, "t", QoS::ExactlyOnce, 1);
     let mut change = Box::pin(node.subscribe(&held, QoS::AtMostOnce));
     assert!(tokio::time::timeout(std::time::Duration::from_secs(1), &mut change).await.is_err());
+
     answer.send(true).unwrap();
     change.await;
     assert_eq!(verdict.await, ACCEPTED);

@@ -26,6 +26,7 @@ async fn an_mqtt_3_message_that_cannot_be_retained_is_still_delivered() {
     let world = World::with(Extensions { retained: Some(store.clone()), ..Extensions::default() });
     let client = mqtt_3_client(&world).await;
     world.subscribe(&client, "t");
+
     let message = Arc::new(Message { retain: true, ..Message::clone(&message_at("t", QoS::AtLeastOnce)) });
     for error in [RetainError::LimitReached, RetainError::TooLarge] {
         *store.refuse.lock().unwrap() = Some(error);
@@ -42,11 +43,13 @@ async fn a_denied_publish_is_lost_only_if_it_is_acknowledged_and_has_a_persisten
     let new = world.connect("new").await;
     let publish = |from: &HeldClaim, qos| world.publish(from.connection(), &message_at("forbidden/t", qos));
     publish(&old, QoS::AtLeastOnce);
+
     publish(&old, QoS::AtMostOnce);
     publish(&new, QoS::AtLeastOnce);
     *world.peers.spread.lock().unwrap() = None;
     publish(&old, QoS::AtLeastOnce);
     assert_eq!([losses(&world, "old"), losses(&world, "new")], ["1 publish_denied", ""]);
+
     world.publish(old.connection(), &message_at("forbidden/p2p/lock", QoS::AtLeastOnce));
     assert_eq!(losses(&world, "old"), "2 publish_denied", "a p2p message needs no subscription");
 }
@@ -57,11 +60,13 @@ async fn an_oversized_message_is_lost_only_for_a_persistent_session() {
     let kept = world.connect_for("kept", false, 60).await;
     subscribe_in_inbox(&world, &kept, "t").await;
     kept.release(DisconnectReason::Normal);
+
     let session = world.store.session.lock().unwrap().take();
     let clean = world.connect("clean").await;
     *world.store.session.lock().unwrap() = session;
     world.subscribe_at(&clean, "t", QoS::AtLeastOnce);
     world.broker.publisher.publish(clean.connection(), &message_at("t", QoS::AtLeastOnce), None).outcome().await;
+
     for held in [clean, world.connect_for("kept", false, 60).await] {
         held.connection().discard_oversized(&publishes(held.connection())[0]);
     }

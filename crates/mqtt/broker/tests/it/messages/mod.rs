@@ -35,16 +35,19 @@ async fn a_message_reaches_each_matching_session_once_and_every_other_node() {
     let a = world.connect("a").await;
     let b = world.connect("b").await;
     let c = world.connect("c").await;
+
     world.subscribe(&a, "t/+");
     world.subscribe(&a, "t/#");
     world.subscribe(&b, "t/1");
     world.subscribe(&c, "other");
+
     let verdict = world.publish(c.connection(), &message("t/1"));
     assert_eq!(verdict, PublishOutcome::Accepted { matched: true });
     assert_eq!(topics(a.connection()), ["t/1"], "two filters, one message");
     assert_eq!(topics(b.connection()), ["t/1"]);
     assert_eq!(topics(c.connection()), [""; 0]);
     assert_eq!(world.peers.published.lock().unwrap().len(), 1);
+
     let nobody = world.publish(c.connection(), &message("nobody"));
     assert_eq!(nobody, PublishOutcome::Accepted { matched: false });
 }
@@ -66,6 +69,7 @@ async fn subscription_identifiers_of_all_matching_filters_come_with_the_one_mess
     for (filter, number) in [("t", 1), ("#", 2), ("x", 3)] {
         world.broker.subscriber.subscribe(a.connection(), NonZeroU32::new(number), &[], &[(requested(filter), None)]);
     }
+
     world.broker.delivery.deliver_local(message("t"));
     let got = deliveries(a.connection());
     let mut ids: Vec<u32> = got[0].subscription_ids.iter().map(|id| id.get()).collect();
@@ -80,9 +84,11 @@ async fn no_local_suppresses_only_the_clients_own_messages() {
     let b = world.connect("b").await;
     let quiet = RequestedSubscription { no_local: true, ..requested("t") };
     world.broker.subscriber.subscribe(a.connection(), None, &[], &[(quiet, None)]);
+
     let own = world.publish(a.connection(), &message("t"));
     assert_eq!(topics(a.connection()), [""; 0]);
     assert_eq!(own, PublishOutcome::Accepted { matched: true }, "its subscription matched");
+
     world.publish(b.connection(), &message("t"));
     assert_eq!(topics(a.connection()), ["t"]);
 }
@@ -92,10 +98,12 @@ async fn messages_beyond_a_full_queue_are_dropped_and_the_rest_keeps_its_order()
     let world = World::new(BrokerConfig { client_queue_messages: 3, ..BrokerConfig::default() });
     let a = world.connect("a").await;
     world.subscribe(&a, "#");
+
     for number in 0..5 {
         world.broker.delivery.deliver_local(message(&number.to_string()));
     }
     assert_eq!(topics(a.connection()), ["0", "1", "2"]);
+
     world.broker.delivery.deliver_local(message("5"));
     assert_eq!(topics(a.connection()), ["5"]);
 }
@@ -105,12 +113,15 @@ async fn only_the_broker_publishes_under_its_own_topics() {
     let world = World::default();
     let a = world.connect("a").await;
     world.subscribe(&a, "$events/#");
+
     for topic in ["$events/client_connected", "$SYS/x", "forbidden/x"] {
         let verdict = world.publish(a.connection(), &message(topic));
         assert_eq!(verdict, PublishOutcome::NotAuthorized, "{topic}");
     }
+
     assert_eq!(topics(a.connection()), [""; 0]);
     assert!(world.peers.published.lock().unwrap().is_empty());
+
     world.broker.delivery.deliver_local(message("$events/client_connected"));
     assert_eq!(topics(a.connection()), ["$events/client_connected"]);
 }
@@ -120,17 +131,21 @@ async fn publishes_and_deliveries_are_charged_and_stop_over_quota() {
     let world = World::default();
     let a = world.connect("a").await;
     let b = world.connect("b").await;
+
     world.subscribe(&a, "t");
     world.subscribe(&b, "t");
     world.publish(a.connection(), &message("t"));
     assert_eq!(world.admission.charged.load(Ordering::SeqCst), 3, "one in, two out");
     assert_eq!((topics(a.connection()).len(), topics(b.connection()).len()), (1, 1));
+
     world.admission.over_quota.store(true, Ordering::SeqCst);
     let verdict = world.publish(a.connection(), &message("t"));
     assert_eq!(verdict, PublishOutcome::OverQuota { retry_after_ms: 1_000 });
+
     world.broker.delivery.deliver_local(message("t"));
     assert_eq!((topics(a.connection()).len(), topics(b.connection()).len()), (0, 0));
     assert_eq!(world.peers.published.lock().unwrap().len(), 1);
+
     // Somebody was promised this one, wherever it was published: it is owed.
     world.subscribe_at(&b, "t", QoS::AtLeastOnce);
     world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
@@ -151,6 +166,7 @@ async fn subscriptions_are_answered_one_by_one() {
         (requested("c"), None),
         (requested("a"), None),
     ];
+
     let refused = SubscribeResult::Refused;
     let granted = |is_new| SubscribeResult::Granted { qos: QoS::AtMostOnce, is_new };
     assert_eq!(
@@ -165,8 +181,10 @@ async fn subscriptions_are_answered_one_by_one() {
             granted(false),
         ]
     );
+
     let existed = world.broker.subscriber.unsubscribe(a.connection(), &["a".into(), "zzz".into()], &[]);
     assert_eq!(existed, Ok(vec![UnsubscribeResult::Removed, UnsubscribeResult::NotSubscribed]));
+
     world.broker.delivery.deliver_local(message("a"));
     assert_eq!(topics(a.connection()), [""; 0]);
 }
@@ -180,8 +198,10 @@ async fn an_ended_connection_gets_no_message() {
     world.broker.connections.claim_ended(&id("a"), a.connection().epoch(), ClaimEndReason::Takeover);
     world.broker.delivery.deliver_local(message("t"));
     assert_eq!(topics(a.connection()), [""; 0], "the order to end comes first, again and again");
+
     let connection = a.connection().clone();
     a.release(DisconnectReason::Takeovered);
+
     let other = world.connect("b").await;
     let verdict = world.publish(other.connection(), &message("t"));
     assert_eq!(verdict, PublishOutcome::Accepted { matched: false }, "its subscriptions are gone");

@@ -45,6 +45,7 @@ async fn a_retry_reaches_only_the_queue_that_rejected_the_message() {
     });
     let full = subscriber(&world, "full", "t").await;
     assert_eq!([0, 1, 2, 3].map(|number| forward(&world, number)), [false; 4]);
+
     let healthy = subscriber(&world, "healthy", "t").await;
     assert!(forward(&world, 4) && forward(&world, 4));
     assert_eq!(count(&full), 4);

@@ -51,10 +51,13 @@ async fn a_connection_sees_whether_queued_messages_wait_behind_retained_ones() {
     let known = || (a.connection().has_pending_messages(), a.connection().has_held_back_messages());
     world.subscribe(&a, "t");
     assert_eq!(known(), (false, false));
+
     world.broker.retained.hold_live_messages(a.connection());
     assert_eq!(known(), (false, false), "nothing waits yet");
+
     world.publish(b.connection(), &message("t"));
     assert_eq!(known(), (true, true));
+
     world.broker.retained.release_live_messages(a.connection());
     assert_eq!(known(), (true, false));
     assert_eq!(topics(a.connection()), ["t"]);
@@ -67,10 +70,12 @@ async fn subscribers_share_one_copy_of_a_large_retained_message() {
     let mut image = retained("firmware", QoS::AtLeastOnce);
     Arc::make_mut(&mut image).payload = vec![7; 100_000];
     store.kept.lock().unwrap().push(image);
+
     let a = world.connect("a").await;
     let b = world.connect("b").await;
     world.subscribe_for_retained(&a, None, "firmware");
     world.subscribe_for_retained(&b, None, "firmware");
+
     let first = arrived(a.connection(), 1).await;
     let second = arrived(b.connection(), 1).await;
     assert!(Arc::ptr_eq(&first[0].message, &second[0].message));
@@ -83,9 +88,11 @@ async fn retained_messages_carry_the_retain_flag_and_subscription_identifier() {
     for topic in ["a/1", "b", "a/2", "a/3", "$x"] {
         store.kept.lock().unwrap().push(retained(topic, QoS::AtLeastOnce));
     }
+
     store.failures.store(2, Ordering::SeqCst);
     let a = world.connect("a").await;
     world.subscribe_for_retained(&a, NonZeroU32::new(7), "a/#");
+
     let got = arrived(a.connection(), 3).await;
     assert_eq!(got.iter().map(|d| d.message.topic.as_str()).collect::<Vec<_>>(), ["a/1", "a/2", "a/3"]);
     assert!(got.iter().all(|d| d.retain && d.subscription_ids == [NonZeroU32::new(7).unwrap()]), "{got:?}");
@@ -97,11 +104,13 @@ async fn a_subscription_reads_only_the_partitions_that_may_have_a_match() {
     for topic in ["b", "c", "a/1", "a/2", "d", "e", "f", "a/3", "g"] {
         store.kept.lock().unwrap().push(retained(topic, QoS::AtMostOnce));
     }
+
     *store.candidates.lock().unwrap() = Some(vec![PartitionId(1), PartitionId(3)]);
     let a = world.connect("a").await;
     let b = world.connect("b").await;
     world.subscribe_for_retained(&a, None, "a/#");
     world.publish(b.connection(), &message("a/live"));
+
     let got = arrived(a.connection(), 4).await;
     assert_eq!(flagged(&got), [("a/1", true), ("a/2", true), ("a/3", true), ("a/live", false)]);
     assert_eq!(*store.pages.borrow(), 2);
@@ -114,6 +123,7 @@ async fn a_client_gets_more_retained_messages_than_its_queue_holds() {
     for n in 0..7 {
         store.kept.lock().unwrap().push(retained(&format!("a/{n}"), QoS::AtMostOnce));
     }
+
     let a = world.connect("a").await;
     world.subscribe_for_retained(&a, None, "#");
     arrived(a.connection(), 7).await;
@@ -126,8 +136,10 @@ async fn retained_delivery_stops_when_the_subscription_is_removed_and_pauses_whi
             &Serving::new(BrokerConfig { client_queue_messages: 2, ..BrokerConfig::default() });
         let topics = (0..20).map(|n| format!("a/{n:02}")).chain(["z".to_owned()]);
         store.kept.lock().unwrap().extend(topics.map(|topic| retained(&topic, QoS::AtMostOnce)));
+
         let a = world.connect("a").await;
         world.subscribe_for_retained(&a, None, "a/#");
+
         let first = arrived(a.connection(), 1).await;
         if by_policy {
             world.admission.forbid(Some("a/#"));
@@ -135,10 +147,13 @@ async fn retained_delivery_stops_when_the_subscription_is_removed_and_pauses_whi
         } else {
             world.broker.subscriber.unsubscribe(a.connection(), &["a/#".to_owned()], &[]).unwrap();
         }
+
         let queued_before = crate::world::topics(a.connection());
+
         // A connection's subscriptions are served in order, so the rest of `a/#` would come first.
         world.subscribe_for_retained(&a, None, "z");
         assert_eq!(flagged(&arrived(a.connection(), 1).await), [("z", true)], "by policy: {by_policy}");
+
         if by_policy {
             world.admission.forbid(None);
             world.broker.access.recheck_all().await;
@@ -153,15 +168,18 @@ async fn a_retained_message_is_stored_before_delivery() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
+
     let soon = retained("t", QoS::AtMostOnce);
     let sure = retained("t", QoS::AtLeastOnce);
     let (_commit, late) = tokio::sync::oneshot::channel();
     *store.kept_late.lock().unwrap() = Some(late);
     assert!(matches!(world.broker.publisher.publish(a.connection(), &sure, None), PublishProgress::Preparing(_)));
+
     let matched = PublishOutcome::Accepted { matched: true };
     assert_eq!(world.broker.publisher.publish(a.connection(), &soon, None).outcome().await, matched);
     assert_eq!(world.broker.publisher.publish(a.connection(), &sure, None).outcome().await, matched);
     assert_eq!((store.kept.lock().unwrap().len(), topics(a.connection()).len()), (2, 2));
+
     for (error, verdict) in [
         (RetainError::LimitReached, PublishOutcome::RetainedLimit),
         (RetainError::TooLarge, PublishOutcome::RetainedLimit),
@@ -172,6 +190,7 @@ async fn a_retained_message_is_stored_before_delivery() {
         assert_eq!(world.broker.publisher.publish(a.connection(), &sure, None).outcome().await, verdict);
     }
     assert_eq!(topics(a.connection()), [""; 0], "what is refused leaves no trace");
+
     let forbidden = retained("$SYS/broker/version", QoS::AtLeastOnce);
     assert_eq!(
         world.broker.publisher.publish(a.connection(), &forbidden, None).outcome().await,
@@ -186,6 +205,7 @@ async fn retained_delivery_does_not_wait_for_a_closed_connection() {
     for n in 0..3 {
         store.kept.lock().unwrap().push(retained(&format!("a/{n}"), QoS::AtMostOnce));
     }
+
     let gone = world.connect("gone").await;
     world.subscribe_for_retained(&gone, None, "#");
     arrived(gone.connection(), 1).await;
@@ -194,6 +214,7 @@ async fn retained_delivery_does_not_wait_for_a_closed_connection() {
         gone.connection().epoch(),
         ClaimEndReason::Takeover,
     );
+
     let a = world.connect("a").await;
     world.subscribe_for_retained(&a, None, "#");
     arrived(a.connection(), 3).await;
@@ -206,6 +227,7 @@ async fn stalled_clients_do_not_block_retained_delivery_to_others() {
     for n in 0..9 {
         store.kept.lock().unwrap().push(retained(&format!("a/{n}"), QoS::AtLeastOnce));
     }
+
     store.kept.lock().unwrap().push(retained("b", QoS::AtLeastOnce));
     let mut stuck = Vec::new();
     for n in 0..70 {
@@ -215,9 +237,11 @@ async fn stalled_clients_do_not_block_retained_delivery_to_others() {
         }
         stuck.push(client);
     }
+
     let a = world.connect("a").await;
     world.subscribe_for_retained(&a, None, "b");
     world.publish(a.connection(), &message("b"));
+
     let got = arrived(a.connection(), 2).await;
     assert_eq!(got.iter().map(|delivery| delivery.retain).collect::<Vec<_>>(), [true, false]);
 }
@@ -227,14 +251,18 @@ async fn live_messages_wait_only_briefly_for_an_unresponsive_retained_store() {
     let timeouts = OrderTimeouts::record();
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.failures.store(usize::MAX, Ordering::SeqCst);
+
     let a = world.connect("a").await;
     world.broker.retained.hold_live_messages(a.connection());
     world.subscribe_for_retained(&a, None, "t");
+
     for _ in 0..3 {
         world.publish(a.connection(), &message("t"));
     }
+
     assert_eq!(topics(a.connection()), [""; 0]);
     assert_eq!(timeouts.count("retained_before_live"), 0);
+
     arrived(a.connection(), 3).await;
     assert_eq!(timeouts.count("retained_before_live"), 1);
 }
@@ -261,15 +289,18 @@ async fn an_older_message_of_a_topic_never_comes_behind_a_newer_one() {
     for topic in ["t", "u"] {
         store.kept.lock().unwrap().push(retained(topic, QoS::AtMostOnce));
     }
+
     store.failures.store(usize::MAX, Ordering::SeqCst);
     let a = world.connect("a").await;
     world.subscribe_for_retained(&a, None, "#");
     world.publish(a.connection(), &message("live"));
     arrived(a.connection(), 1).await;
+
     // Nothing is held back any more, and the page is read before the newer message comes.
     let (answer, late) = tokio::sync::oneshot::channel();
     *store.late.lock().unwrap() = Some(late);
     store.failures.store(0, Ordering::SeqCst);
+
     let reading = async {
         while store.late.lock().unwrap().is_some() {
             tokio::task::yield_now().await;
@@ -278,6 +309,7 @@ async fn an_older_message_of_a_topic_never_comes_behind_a_newer_one() {
     tokio::time::timeout(std::time::Duration::from_secs(10), reading).await.unwrap();
     world.broker.delivery.deliver_local(retained("t", QoS::AtMostOnce));
     answer.send(()).unwrap();
+
     let got = arrived(a.connection(), 2).await;
     assert_eq!(flagged(&got), [("t", false), ("u", true)]);
 }
@@ -287,14 +319,17 @@ async fn retained_messages_precede_live_messages() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.kept.lock().unwrap().push(retained("t", QoS::AtMostOnce));
     store.failures.store(3, Ordering::SeqCst);
+
     let a = world.connect("a").await;
     world.broker.retained.hold_live_messages(a.connection());
     world.subscribe_for_retained(&a, None, "t");
     world.broker.retained.release_live_messages(a.connection());
     world.publish(a.connection(), &message("t"));
     assert_eq!(topics(a.connection()), [""; 0], "the store has not answered yet");
+
     let got = arrived(a.connection(), 2).await;
     assert_eq!(got.iter().map(|delivery| delivery.retain).collect::<Vec<_>>(), [true, false]);
+
     world.publish(a.connection(), &message("t"));
     assert_eq!(topics(a.connection()), ["t"], "nothing is held back any more");
 }
@@ -304,12 +339,14 @@ async fn a_publish_after_suback_is_delivered_once_as_live_even_if_already_retain
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.kept.lock().unwrap().extend([retained("t", QoS::AtMostOnce), retained("u", QoS::AtMostOnce)]);
     store.failures.store(3, Ordering::SeqCst);
+
     let a = world.connect("a").await;
     world.broker.retained.hold_live_messages(a.connection());
     world.subscribe_for_retained(&a, None, "#");
     world.broker.retained.release_live_messages(a.connection());
     world.broker.publisher.publish(a.connection(), &retained("t", QoS::AtMostOnce), None).outcome().await;
     assert_eq!(topics(a.connection()), [""; 0], "the store has not answered yet");
+
     let got = arrived(a.connection(), 2).await;
     assert_eq!(flagged(&got), [("u", true), ("t", false)]);
 }
@@ -319,15 +356,18 @@ async fn a_message_stored_before_its_live_copy_arrives_is_delivered_once_as_live
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.just_kept.store(true, Ordering::SeqCst);
     store.kept.lock().unwrap().push(retained("t", QoS::AtLeastOnce));
+
     let mut pages = store.pages.subscribe();
     let a = world.connect("a").await;
     world.broker.retained.hold_live_messages(a.connection());
     world.subscribe_for_retained(&a, None, "#");
     world.broker.retained.release_live_messages(a.connection());
+
     // Its publisher is told only now that it is kept.
     pages.wait_for(|pages| *pages > 0).await.unwrap();
     world.broker.delivery.deliver_local(retained("t", QoS::AtLeastOnce));
     world.broker.delivery.deliver_local(message("later"));
+
     let got = arrived(a.connection(), 2).await;
     assert_eq!(flagged(&got), [("t", false), ("later", false)]);
 }
@@ -347,14 +387,17 @@ async fn a_recently_retained_message_without_a_live_copy_is_still_delivered() {
 async fn no_local_excludes_the_stored_messages_that_the_client_published_after_its_subscribe() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.failures.store(3, Ordering::SeqCst);
+
     let a = world.connect("a").await;
     let publish = |topic| world.broker.publisher.publish(a.connection(), &retained(topic, QoS::AtMostOnce), None);
     publish("before").outcome().await;
+
     let no_local = RequestedSubscription { no_local: true, ..requested("#") };
     now(world.broker.subscriber.subscribe(a.connection(), None, &[], &[(no_local, None)]));
     world.broker.retained.send_matching(a.connection(), None, vec![requested("#")]);
     publish("after").outcome().await;
     publish("replaced").outcome().await;
+
     let foreign =
         Message { payload: "of another client".into(), ..Message::clone(&retained("replaced", QoS::AtMostOnce)) };
     *store.kept.lock().unwrap() =

@@ -52,11 +52,13 @@ async fn a_shared_group_assigned_to_another_node_is_not_served_locally() {
     world.subscribe(&member, GROUP);
     world.subscribe(&member, "$share/h/s");
     world.subscribe(&plain, "s");
+
     let local = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::all_subscribers() };
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::none() };
     let spread = FanOut { local, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), routes_version: None };
     *world.peers.spread.lock().unwrap() = Some(spread);
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
+
     let published = world.broker.publisher.publish(plain.connection(), &message_at("s", QoS::AtLeastOnce), None);
     assert_eq!(published.outcome().await, ACCEPTED);
     assert_eq!(dispatched(&world), [2]);
@@ -71,6 +73,7 @@ async fn unserved_shared_groups_are_reported_to_the_forwarding_peer() {
     let plain = world.connect("plain").await;
     world.subscribe(&member, GROUP);
     world.subscribe(&plain, "s");
+
     let both = NodeDelivery { groups: named(&[GROUP, "$share/gone/s"]), ..NodeDelivery::none() };
     let unserved = world.broker.delivery.deliver_part(message_at("s", QoS::AtLeastOnce), &both).unserved;
     assert_eq!(unserved, named(&["$share/gone/s"]));
@@ -82,6 +85,7 @@ async fn unserved_shared_groups_are_reported_to_the_forwarding_peer() {
     );
     assert_eq!(world.broker.delivery.deliver_part(message("s"), &NodeDelivery::plain()).unserved, named(&[]));
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 1));
+
     let but = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::plain() };
     assert_eq!(world.broker.delivery.deliver_part(message("s"), &but).unserved, named(&[]));
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
@@ -92,6 +96,7 @@ async fn a_shared_message_without_a_local_member_is_retried_on_other_nodes() {
     let world = small();
     let from = world.connect("publisher").await;
     let member = full_member(&world).await;
+
     *world.peers.homes.lock().unwrap() =
         vec![(Destination::Local, false), (peer(2), false), (peer(3), true), (peer(4), true)];
     assert_eq!(publish(&world, &from, "s").await, ACCEPTED);
@@ -115,12 +120,14 @@ async fn an_unserved_shared_message_returns_to_its_origin_node() {
     let from = world.connect("publisher").await;
     let member = world.connect("member").await;
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
+
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::none() };
     let local = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::all_subscribers() };
     *world.peers.spread.lock().unwrap() =
         Some(FanOut { local, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), routes_version: None });
     *world.peers.homes.lock().unwrap() = vec![(peer(2), false), (Destination::Local, true)];
     assert_eq!(publish(&world, &from, "s").await, ACCEPTED);
+
     let got = publishes(member.connection());
     assert_eq!(got.len(), 1);
     assert_eq!(got[0].delivery.qos, QoS::AtLeastOnce, "as the member's own subscription asks for it");
@@ -151,12 +158,15 @@ async fn messages_of_the_last_local_member_move_to_other_nodes() {
     let world = World::default();
     let member = world.connect("member").await;
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
+
     for qos in [QoS::AtLeastOnce, QoS::AtMostOnce] {
         world.broker.delivery.deliver_local(message_at("s", qos));
     }
+
     *world.peers.homes.lock().unwrap() = vec![(Destination::Local, false), (peer(2), true)];
     let mut finding = Box::pin(world.broker.shared.clone().dispatch_orphans());
     member.release(DisconnectReason::ConnectionLost);
+
     let found = async {
         tokio::select! {
             () = &mut finding => panic!("it goes on"),
@@ -172,18 +182,22 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
     let world = World::default();
     let member = world.connect("member").await;
     let plain = world.connect("plain").await;
+
     world.subscribe(&member, GROUP);
     world.subscribe(&plain, "s");
     world.broker.wills.deliver_due(&ClientId::new("w").unwrap(), &message("s"), false);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
+
     world.broker.wills.deliver_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 1));
+
     let local = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::all_subscribers() };
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::plain() };
     *world.peers.spread.lock().unwrap() =
         Some(FanOut { local, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), routes_version: None });
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
     world.broker.wills.deliver_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
+
     let mut finding = Box::pin(world.broker.shared.clone().dispatch_orphans());
     let found = async {
         tokio::select! {
@@ -191,10 +205,12 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
             () = async { while world.peers.dispatched.lock().unwrap().is_empty() { tokio::task::yield_now().await } } => {}
         }
     };
+
     tokio::time::timeout(Duration::from_secs(10), found).await.unwrap();
     assert_eq!(dispatched(&world), [2]);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
     assert_eq!(world.peers.published.lock().unwrap().len(), 0, "the other nodes' plain subscribers have their own");
+
     world.broker.wills.deliver_due(&ClientId::new("w").unwrap(), &message("s"), true);
     assert_eq!(dispatched(&world), [2], "at QoS 0 the member's node gets it once");
 }
@@ -217,6 +233,7 @@ async fn given(strategy: Strategy, hashes: std::ops::Range<u64>, messages: usize
     for member in &members {
         world.subscribe(member, GROUP);
     }
+
     let counts = |client_hash| {
         for _ in 0..messages {
             let part = NodeDelivery { groups: named(&[GROUP]), client_hash, ..NodeDelivery::none() };
@@ -224,6 +241,7 @@ async fn given(strategy: Strategy, hashes: std::ops::Range<u64>, messages: usize
         }
         members.each_ref().map(|member| topics(member.connection()).len())
     };
+
     hashes.map(counts).collect()
 }
 
@@ -244,10 +262,12 @@ async fn the_hash_strategy_uses_one_fallback_for_a_full_member() {
         BrokerConfig { shared_strategy: Strategy::HashOfClient, client_queue_messages: 1, ..BrokerConfig::default() };
     let world = World::new(config);
     let a = world.connect("a").await;
+
     let b = world.connect("b").await;
     for member in [&a, &b] {
         world.subscribe_at(member, GROUP, QoS::AtLeastOnce);
     }
+
     let send = |topic: &str| {
         let part = NodeDelivery { groups: named(&[GROUP]), client_hash: 2, ..NodeDelivery::none() };
         world.broker.delivery.deliver_part(message_at(topic, QoS::AtLeastOnce), &part).unserved
@@ -269,6 +289,7 @@ fn the_lag_of_shared_group_members_is_reported() {
             assert!(text.lines().any(|found| found == line), "{line} in\n{text}");
         }
     };
+
     metrics::with_local_recorder(&recorder, || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
@@ -278,16 +299,19 @@ fn the_lag_of_shared_group_members_is_reported() {
             for member in [&a, &b] {
                 world.subscribe_at(member, GROUP, QoS::AtLeastOnce);
             }
+
             world.subscribe_at(&b, "$share/other/s", QoS::AtLeastOnce);
             for _ in 0..4 {
                 world.broker.delivery.deliver_local(message_at("s", QoS::AtLeastOnce));
             }
             assert_eq!(publishes(a.connection()).len(), 2, "sent, and not acknowledged");
+
             world.broker.shared_lag.update_metrics().await;
             behind(8, 4);
             a.release(DisconnectReason::Normal);
             world.broker.shared_lag.update_metrics().await;
             behind(8, 4); // what it left is the other one's now
+
             b.release(DisconnectReason::Normal);
             world.broker.shared_lag.update_metrics().await;
             behind(0, 0);

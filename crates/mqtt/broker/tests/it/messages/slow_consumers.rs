@@ -63,12 +63,15 @@ fn take(consumer: &HeldClaim, count: usize) {
 async fn backpressure_starts_at_half_a_queue_and_ends_when_the_consumer_reads() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
+
     let mut first = slowed(&world, &publisher);
     let mut second = slowed(&world, &publisher);
     take(&consumer, 1);
     assert!(poll(&mut first).is_pending(), "five of eight wait");
+
     take(&consumer, 1);
     assert_eq!((poll(&mut first), poll(&mut second)), (Poll::Ready(ACCEPTED), Poll::Ready(ACCEPTED)));
+
     take(&consumer, 1);
     publish(&world, &publisher, 1);
 }
@@ -79,11 +82,14 @@ async fn messages_queued_behind_retained_ones_cause_backpressure() {
     let (world, consumer, publisher) = world().await;
     world.broker.retained.hold_live_messages(consumer.connection());
     publish(&world, &publisher, 4);
+
     let mut verdict = slowed(&world, &publisher);
     world.broker.retained.release_live_messages(consumer.connection());
     assert!(poll(&mut verdict).is_pending(), "five of eight wait");
+
     take(&consumer, 1);
     assert_eq!(poll(&mut verdict), Poll::Ready(ACCEPTED));
+
     take(&consumer, 4);
 }
 
@@ -97,10 +103,12 @@ async fn a_slow_consumer_repeatedly_delays_publishers_up_to_the_timeout() {
         let begun = Instant::now();
         let early = tokio::time::timeout(BOUND / 5, &mut first).await;
         assert!(early.is_err());
+
         take(&consumer, 1);
         assert_eq!((first.await, second.await), (ACCEPTED, ACCEPTED));
         assert!(begun.elapsed() >= BOUND);
         assert!(begun.elapsed() < BOUND * 2, "one wait does not begin behind the other");
+
         take(&consumer, 1);
     }
 }
@@ -109,12 +117,15 @@ async fn a_slow_consumer_repeatedly_delays_publishers_up_to_the_timeout() {
 async fn a_stalled_consumer_causes_no_more_backpressure_until_it_drains() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
+
     let mut first = slowed(&world, &publisher);
     world.lease.pass(500);
     publish(&world, &publisher, 1);
     assert_eq!(poll(&mut first), Poll::Ready(ACCEPTED), "nobody waits on for a whole bound without a message taken");
+
     publish(&world, &publisher, 4);
     assert_eq!(deliveries(consumer.connection()).len(), 8, "what had no room was dropped");
+
     publish(&world, &publisher, 4);
     drop(slowed(&world, &publisher));
 }
@@ -123,11 +134,13 @@ async fn a_stalled_consumer_causes_no_more_backpressure_until_it_drains() {
 async fn a_timeout_without_progress_marks_the_consumer_as_stalled() {
     let (world, _consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
+
     let first = slowed(&world, &publisher);
     let begun = Instant::now();
     world.lease.pass(10);
     assert_eq!(first.await, ACCEPTED);
     assert!(begun.elapsed() >= BOUND);
+
     publish(&world, &publisher, 2);
 }
 
@@ -146,14 +159,18 @@ async fn qos_0_neither_receives_nor_causes_backpressure() {
     for _ in 0..8 {
         assert_eq!(world.publish(publisher.connection(), &message_at("t", QoS::AtMostOnce)), ACCEPTED);
     }
+
     publish(&world, &publisher, 4);
     let waiting = slowed(&world, &publisher);
     assert_eq!(world.publish(publisher.connection(), &message_at("t", QoS::AtMostOnce)), ACCEPTED);
+
     let at_most_once = world.connect("other").await;
     world.subscribe_at(&at_most_once, "u", QoS::AtMostOnce);
+
     for _ in 0..8 {
         assert_eq!(world.publish(publisher.connection(), &message_at("u", QoS::AtLeastOnce)), ACCEPTED);
     }
+
     consumer.release(DisconnectReason::Normal);
     assert_eq!(waiting.await, ACCEPTED);
 }
@@ -162,10 +179,12 @@ async fn qos_0_neither_receives_nor_causes_backpressure() {
 async fn a_p2p_message_to_a_congested_client_is_acknowledged_late() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
+
     let online = true;
     let epoch = Some(consumer.connection().epoch());
     let status = OnlineStatus { online, partition: PartitionId(0), index: LogIndex(1), epoch, node: None };
     *world.store.status.lock().unwrap() = Some(Ok(status));
+
     let to_one = message_at("a/p2p/consumer", QoS::AtLeastOnce);
     let PublishProgress::Preparing(first) = world.broker.publisher.publish(publisher.connection(), &to_one, None)
     else {
@@ -173,6 +192,7 @@ async fn a_p2p_message_to_a_congested_client_is_acknowledged_late() {
     };
     let PublishProgress::Pending(mut later) = first.await else { panic!("the consumer is pressed") };
     assert!(poll(&mut later).is_pending());
+
     take(&consumer, 1);
     assert_eq!(poll(&mut later), Poll::Ready(ACCEPTED));
 }
@@ -185,8 +205,10 @@ async fn the_backpressure_delay_is_reported_to_peers() {
         .collect();
     assert_eq!(waits, [None, None, None, None, Some(31), Some(125), Some(281), Some(500), Some(500)]);
     assert_eq!(world.broker.delivery.deliver_local(message_at("t", QoS::AtMostOnce)), None);
+
     world.lease.pass(500);
     assert_eq!(world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce)), None, "it is stuck");
+
     take(&consumer, 8);
     consumer.release(DisconnectReason::Normal);
 }
@@ -203,14 +225,19 @@ async fn a_source_waits_for_a_congested_consumer_unless_it_has_stalled() {
             .iter()
             .any(|one| one.is_congested)
     };
+
     publish(&world, &publisher, 4);
     assert!(!is_slow("t").await);
+
     let _delayed = (slowed(&world, &publisher), slowed(&world, &publisher));
     assert!(is_slow("t").await && is_slow("a/p2p/consumer").await && !is_slow("other").await);
+
     world.lease.pass(10_000);
     assert!(!is_slow("t").await);
+
     take(&consumer, 1);
     assert!(is_slow("t").await);
+
     take(&consumer, 1);
     assert!(!is_slow("t").await);
 }
@@ -236,6 +263,7 @@ async fn a_source_sees_the_backlog_of_a_congested_consumer_and_is_acknowledged_a
         let progress = world.broker.publisher.publish_from_source(&source, &message_at("t", QoS::AtLeastOnce), None);
         assert!(matches!(progress, PublishProgress::Complete(ACCEPTED)), "{progress:?}");
     }
+
     let backlogs = world.broker.slow_subscribers.backlogs(vec!["t".to_owned()], Vec::new()).await;
     assert!(matches!(&backlogs[..], [backlog] if backlog.messages == 6 && backlog.is_congested), "{backlogs:?}");
 }
@@ -253,6 +281,7 @@ async fn a_source_cannot_continue_while_another_node_may_reject_its_message() {
     let world = World::new(BrokerConfig { queue_policy: QueuePolicy::Reject, ..BrokerConfig::default() });
     let (acknowledge, acknowledged) = tokio::sync::oneshot::channel();
     *world.peers.answer.lock().unwrap() = Some(acknowledged);
+
     let mut dispatched = Box::pin(async {
         let mut progress =
             world.broker.publisher.publish_from_source(&source(), &message_at("t", QoS::AtLeastOnce), None);
@@ -262,6 +291,7 @@ async fn a_source_cannot_continue_while_another_node_may_reject_its_message() {
         progress
     });
     assert!(poll(&mut dispatched).is_pending());
+
     acknowledge.send(true).unwrap();
     assert!(matches!(dispatched.await, PublishProgress::Complete(ACCEPTED)));
 }
@@ -273,9 +303,11 @@ async fn a_source_must_repeat_its_pending_messages_after_its_node_has_lost_the_l
     let send = || world.broker.publisher.publish_from_source(&source, &message_at("t", QoS::AtLeastOnce), None);
     let (acknowledge, acknowledged) = tokio::sync::oneshot::channel();
     *world.peers.answer.lock().unwrap() = Some(acknowledged);
+
     let PublishProgress::Pending(first) = send() else { panic!("the publish did not wait for the other node") };
     world.lease.begin_next();
     assert!(matches!(send(), PublishProgress::Complete(PublishOutcome::Unavailable { .. })));
+
     acknowledge.send(true).unwrap();
     assert!(!matches!(first.await, PublishOutcome::Accepted { .. }));
     assert!(matches!(send(), PublishProgress::Complete(PublishOutcome::Accepted { .. })));
@@ -311,9 +343,11 @@ async fn a_source_runs_ahead_of_a_default_queue_within_its_bytes_and_the_memory(
         let consumer = world.connect("consumer").await;
         let publisher = world.connect("publisher").await;
         world.subscribe_at(&consumer, "t", QoS::AtLeastOnce);
+
         for _ in 0..3000 {
             drop(world.broker.publisher.publish_from_source(&source, &message, None));
         }
+
         drop(world.broker.publisher.publish(publisher.connection(), &message, None));
         let backlogs = world.broker.slow_subscribers.backlogs(vec!["t".to_owned()], Vec::new()).await;
         assert!(expected.contains(&backlogs[0].messages), "{backlogs:?}, expected {expected:?}");

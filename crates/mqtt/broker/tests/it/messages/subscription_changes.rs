@@ -50,20 +50,25 @@ async fn subscriber_with_slow_peer() -> (World, HeldClaim, Arc<SlowPeer>, JoinSe
     let log = Arc::new(FakeInboxes::default());
     let (other, _tasks) = node_with(BrokerConfig::default(), &log).await;
     log.held.send_replace(true);
+
     let peer = Arc::new(SlowPeer { broker: other.broker.clone(), log, is_live: AtomicBool::new(false) });
     let log = Arc::new(FakeInboxes::default());
     log.propose_maintenance(InboxGroup(0), InboxMaintenance::SetPolicy(QueuePolicy::DropNewest)).await.unwrap();
+
     let world =
         World::with(Extensions { inboxes: Some(log), session_links: Some(peer.clone()), ..Extensions::default() });
     *world.store.session.lock().unwrap() = Some(Epoch(1));
+
     let tasks = JoinSet::from_iter([world.broker.clone().run_inbox_tasks()]);
     let reader = world.connect_for("reader", false, 60).await;
     peer.is_live.store(true, SeqCst);
+
     // Neither a new subscription nor an identical one waits for the peer.
     for is_new in [true, false] {
         let qos = QoS::AtLeastOnce;
         assert_eq!(subscribe(&world, &reader, qos, OLD).await, SubscribeResult::Granted { qos, is_new });
     }
+
     (world, reader, peer, tasks)
 }
 
@@ -114,6 +119,7 @@ async fn a_path_change_that_has_begun_and_cannot_finish_closes_the_connection() 
 async fn requests_that_change_no_path_do_not_wait_for_a_slow_node() {
     let (world, reader, _peer, _tasks) = subscriber_with_slow_peer().await;
     let connection = reader.connection();
+
     // Too many to compare in pairs.
     let filters: Vec<_> = (0..65).map(|number| (requested(&format!("other/{number}")), None)).collect();
     for is_new in [true, false] {
@@ -123,6 +129,7 @@ async fn requests_that_change_no_path_do_not_wait_for_a_slow_node() {
         };
         assert_eq!(results, [SubscribeResult::Granted { qos: QoS::AtMostOnce, is_new }; 65]);
     }
+
     world.broker.subscriber.unsubscribe(connection, &["t".to_owned()], &[]).unwrap();
     assert!(connection.wait_committed().unwrap().await);
     assert_eq!(connection.close_reason(), None);

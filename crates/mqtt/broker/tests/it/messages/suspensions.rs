@@ -38,10 +38,12 @@ async fn a_shared_backlog_is_kept_while_the_only_member_is_suspended() {
     let (world, _tasks) = node_with(BrokerConfig::default(), &log).await;
     let first = world.connect_for("first", false, 60).await;
     let second = world.connect_for("second", false, 60).await;
+
     subscribe_in_inbox(&world, &first, "$share/g/t").await;
     publish(&log, Recipients { shared: vec!["$share/g/t".into()], ..Recipients::default() }).await;
     subscribe_in_inbox(&world, &second, "$share/g/t").await;
     forbid(&world, "t").await;
+
     for (ended, backlog) in [("first", 1), ("second", 0)] {
         let delete = InboxMaintenance::Delete(ClientId::new(ended).unwrap(), Epoch(u64::MAX));
         log.propose_maintenance(InboxGroup(0), delete).await.unwrap();
@@ -49,6 +51,7 @@ async fn a_shared_backlog_is_kept_while_the_only_member_is_suspended() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert_eq!(log.counts().messages, backlog, "after {ended} has ended");
     }
+
     let losses = world.broker.losses.of_client(&ClientId::new("first").unwrap());
     assert!(losses.iter().any(|loss| loss.reason == "share_ended"), "{losses:?}");
 }

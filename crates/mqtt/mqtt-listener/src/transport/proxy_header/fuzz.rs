@@ -52,10 +52,12 @@ fn check(input: &[u8], read: Read) -> Result<u64, String> {
                     && input.get(ports..ports + 2) == Some(&address.port().to_be_bytes())
             }
         };
+
         if !stands {
             return Err(format!("{address} does not stand in {input:02x?}"));
         }
     }
+
     Ok(shape(format!("{:?}", result.map(|address| address.map(|address| address.is_ipv4())))))
 }
 
@@ -71,6 +73,7 @@ fn fuzzed_proxy_headers_yield_only_addresses_they_contain() {
 #[test]
 fn a_reader_that_takes_the_wrong_address_is_noticed() {
     let plan = Plan { seed: 1, effort: Effort::Cases(60_000) };
+
     // Where additions follow the addresses.
     let careless: Read = |bytes| match header(bytes) {
         Ok(Some(SocketAddr::V4(four))) if bytes.len() > 40 && bytes.starts_with(V2_SIGNATURE) => {

@@ -46,28 +46,34 @@ impl From<io::Error> for HeaderError {
 pub(crate) async fn read(tcp: &mut TcpStream) -> Result<ProxyHeader, HeaderError> {
     let mut head = [0; HEADER_BYTES_MIN];
     tcp.read_exact(&mut head).await?;
+
     if head.starts_with(V2_SIGNATURE) {
         let last = tcp.read_u8().await?;
         let mut fixed = [0; V2_FIXED_BYTES];
         fixed[..HEADER_BYTES_MIN].copy_from_slice(&head);
         fixed[HEADER_BYTES_MIN] = last;
+
         let len = usize::from(u16::from_be_bytes([fixed[14], fixed[15]]));
         if len > V2_VARIABLE_BYTES_MAX {
             return Err(HeaderError::Malformed);
         }
+
         let mut rest = vec![0; len];
         tcp.read_exact(&mut rest).await?;
         return v2(fixed[12], fixed[13], &rest);
     }
+
     if !head.starts_with(V1_SIGNATURE) {
         return Err(HeaderError::Malformed);
     }
+
     let mut line = head.to_vec();
     while !line.ends_with(b"\n") {
         let room = V1_BYTES_MAX.saturating_sub(line.len());
         if room == 0 {
             return Err(HeaderError::Malformed);
         }
+
         // Peek before reading, because the bytes after the line belong to the client's stream.
         let mut window = [0; V1_BYTES_MAX];
         let seen = tcp.peek(&mut window[..room]).await?;
@@ -75,9 +81,11 @@ pub(crate) async fn read(tcp: &mut TcpStream) -> Result<ProxyHeader, HeaderError
         if taken == 0 {
             return Err(HeaderError::ConnectionClosed);
         }
+
         tcp.read_exact(&mut window[..taken]).await?;
         line.extend_from_slice(&window[..taken]);
     }
+
     Ok(ProxyHeader { client: v1(&line)?, certificate_name: None })
 }
 
@@ -86,12 +94,15 @@ fn v1(line: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
         line.strip_suffix(b"\r\n").and_then(|line| std::str::from_utf8(line).ok()).ok_or(HeaderError::Malformed)?;
     let mut words = text.split(' ');
     let _ = words.next();
+
     let family = words.next();
     if family == Some("UNKNOWN") {
         return Ok(None); // the rest of the line must be ignored
     }
+
     let rest: Vec<&str> = words.collect();
     let [source, destination, source_port, destination_port] = rest[..] else { return Err(HeaderError::Malformed) };
+
     let address = |text: &str| -> Option<IpAddr> {
         match family {
             Some("TCP4") => text.parse::<Ipv4Addr>().ok().map(IpAddr::V4),
@@ -99,10 +110,12 @@ fn v1(line: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
             _ => None,
         }
     };
+
     let port = |text: &str| -> Option<u16> {
         let is_plain = text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
         text.parse().ok().filter(|_| is_plain)
     };
+
     let whole = (address(source), address(destination), port(source_port), port(destination_port));
     match whole {
         (Some(ip), Some(_), Some(port), Some(_)) => Ok(Some(SocketAddr::new(ip, port))),
@@ -116,11 +129,13 @@ fn v2(version_and_command: u8, family: u8, rest: &[u8]) -> Result<ProxyHeader, H
     const UNSPECIFIED: u8 = 0x00;
     const TCP4: u8 = 0x11;
     const TCP6: u8 = 0x21;
+
     match version_and_command {
         LOCAL => return Ok(ProxyHeader::default()), // the variable part must be ignored
         PROXY => {}
         _ => return Err(HeaderError::Malformed),
     }
+
     let (source, additions) = match family {
         UNSPECIFIED => return Ok(ProxyHeader::default()),
         TCP4 => {
@@ -136,6 +151,7 @@ fn v2(version_and_command: u8, family: u8, rest: &[u8]) -> Result<ProxyHeader, H
         }
         _ => return Err(HeaderError::Malformed), // UDP and Unix sockets are not supported
     };
+
     let entries = tlvs(additions).ok_or(HeaderError::Malformed)?;
     Ok(ProxyHeader { client: Some(source), certificate_name: verified_name(&entries).map(str::to_owned) })
 }
@@ -163,13 +179,16 @@ fn verified_name<'a>(entries: &[(u8, &'a [u8])]) -> Option<&'a str> {
     const SSL: u8 = 0x20;
     const COMMON_NAME: u8 = 0x22;
     const USED_TLS: u8 = 0b001;
+
     // On this connection, or in the session that it resumes.
     const PRESENTED_CERTIFICATE: u8 = 0b110;
+
     // The four bytes are the error code of the verification.
     let [flags, 0, 0, 0, 0, nested @ ..] = single(entries, SSL)? else { return None };
     if flags & USED_TLS == 0 || flags & PRESENTED_CERTIFICATE == 0 {
         return None;
     }
+
     let name = std::str::from_utf8(single(&tlvs(nested)?, COMMON_NAME)?).ok()?;
     (!name.is_empty() && !name.contains(char::is_control)).then_some(name)
 }
@@ -189,6 +208,7 @@ mod tests {
         let (mut server, _) = listener.accept().await.unwrap();
         client.write_all(bytes).await.unwrap();
         client.shutdown().await.unwrap();
+
         let result = read(&mut server).await.map(|header| header.client);
         let mut rest = Vec::new();
         server.read_to_end(&mut rest).await.unwrap();
@@ -263,11 +283,13 @@ mod tests {
             let ssl = [0x20, 0, 5 + nested.len() as u8, flags, 0, 0, 0, error];
             v2(0x21, 0x11, &[FOUR, &ssl[..], nested].concat()).unwrap().certificate_name
         };
+
         let meter = b"\x21\0\x07TLSv1.3\x22\0\x05meter";
         for flags in 0..8 {
             assert_eq!(name(flags, 0, meter).as_deref(), [3, 5, 7].contains(&flags).then_some("meter"));
             assert_eq!(name(flags, 21, meter), None);
         }
+
         for nested in [&meter.repeat(2)[..], b"", b"\x22\0\0", b"\x22\0\x02a", b"\x22\0\x02a\0", b"\x22\0\x01\xff"] {
             assert_eq!(name(7, 0, nested), None, "{nested:?}");
         }

@@ -70,14 +70,17 @@ impl QuicListener {
                 replaced.stop_receiving();
                 endpoint.close(VarInt::default(), &[]);
             }
+
             let config = self.endpoint_config.clone();
             let server = Some(self.server_config.clone());
             let endpoint = Endpoint::new_with_abstract_socket(config, server, socket.clone(), Arc::new(TokioRuntime))?;
             self.term = Some((endpoint, socket));
         }
+
         if !std::mem::replace(&mut self.is_open, true) {
             tracing::info!(address = %self.address, listener = %"quic", "listening");
         }
+
         Ok(())
     }
 
@@ -102,6 +105,7 @@ impl QuicListener {
                 return incoming;
             }
         }
+
         pending().await
     }
 }
@@ -120,8 +124,10 @@ fn endpoint_config(reset_secret: &[u8]) -> EndpointConfig {
 fn server_config(certificates: &Certificates, backlog: u32, transport_timeouts: bool) -> io::Result<ServerConfig> {
     let mut tls = rustls::ServerConfig::clone(&certificates.server_config());
     tls.alpn_protocols = vec![ALPN.to_vec()];
+
     // No 0-RTT: a CONNECT or PUBLISH in early data could be replayed.
     tls.max_early_data_size = 0;
+
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_bidi_streams(1_u8.into())
@@ -132,10 +138,12 @@ fn server_config(certificates: &Certificates, backlog: u32, transport_timeouts: 
         .send_window(SEND_WINDOW_BYTES_MIN)
         .keep_alive_interval(Some(PING_INTERVAL))
         .max_idle_timeout(Some(idle::offered_timeout(transport_timeouts)));
+
     let mut config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls).map_err(io::Error::other)?));
     config
         .transport_config(Arc::new(transport))
         .max_incoming(backlog as usize)
         .incoming_buffer_size(INCOMING_BUFFER_BYTES);
+
     Ok(config)
 }

@@ -43,15 +43,19 @@ pub(crate) async fn open(
         ConnectionError::LocallyClosed => failure(ConnectFailureCause::Closing, String::new()),
         error => failure(ConnectFailureCause::Tls, format!("the QUIC handshake failed: {}", explain(&error))),
     };
+
     let connection = incoming.accept().map_err(handshake_failed)?.await.map_err(handshake_failed)?;
     gate.record_read();
+
     let peer = admit(&connection, address, shared).map_err(|refused| {
         connection.close(CERTIFICATE_REJECTED, ClientRefused::Untrusted.to_string().as_bytes());
         failure(ConnectFailureCause::Tls, refused.to_string())
     })?;
+
     let streams = connection.accept_bi().await.map_err(|_| failure(ConnectFailureCause::PeerGone, String::new()))?;
     let broker = shared.broker.clone();
     gate.watch_migration(MigrationCheck { connection: connection.clone(), address: address.ip().into(), broker });
+
     let (stream, closed) = QuicStream::new(connection, streams, gate);
     Ok(MqttStream { io: Io::new(stream, shared.io.clone()).into(), closed, peer })
 }

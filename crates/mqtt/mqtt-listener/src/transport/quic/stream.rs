@@ -65,6 +65,7 @@ impl QuicStream {
         let mut is_reading = true;
         let mut address_checks = interval(IDLE_CHECK_INTERVAL);
         address_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let mut idle_check = super::idle::IdleCheck::default();
         poll_fn(|cx| {
             while address_checks.poll_tick(cx).is_ready() {
@@ -75,11 +76,13 @@ impl QuicStream {
             self.poll_write(&ctx, cx)
         })
         .await;
+
         self.gate.wait_until_close_allowed().await;
         if self.gate.lingers() {
             // Like the last write to a TCP socket, this takes only what fits.
             let _written = poll_fn(|cx| Poll::Ready(ctx.with_write_buf(|pages| self.write_pages(pages, cx)))).await;
         }
+
         ctx.stop(None);
         Box::pin(self.close()).await;
     }
@@ -94,6 +97,7 @@ impl QuicStream {
             drop(closed);
             drop(timeout(LINGER_TIMEOUT, acknowledged).await);
         }
+
         connection.close(VarInt::default(), &[]);
     }
 
@@ -103,11 +107,13 @@ impl QuicStream {
             if ready!(ctx.poll_read_ready(cx)) != Readiness::Ready {
                 return Poll::Ready(());
             }
+
             match ready!(self.read(ctx, cx)) {
                 IoTaskStatus::Io | IoTaskStatus::Pause => {}
                 IoTaskStatus::Stop => return Poll::Ready(()),
             }
         }
+
         cx.waker().wake_by_ref();
         Poll::Pending
     }
@@ -129,6 +135,7 @@ impl QuicStream {
     fn poll_write(&mut self, ctx: &IoContext, cx: &mut Context<'_>) -> Poll<()> {
         while ready!(ctx.poll_write_ready(cx)) == Readiness::Ready {
             ready!(self.gate.poll_resumed(cx));
+
             let written = ctx.with_write_buf(|pages| self.write_pages(pages, cx));
             let is_blocked = written.as_ref().is_ok_and(|(_, is_blocked)| *is_blocked);
             if written.is_err() {
@@ -136,6 +143,7 @@ impl QuicStream {
                 let _ = (0..CONSECUTIVE_READS_MAX)
                     .all(|_| matches!(self.read(ctx, cx), Poll::Ready(IoTaskStatus::Io | IoTaskStatus::Pause)));
             }
+
             if ctx.update_write_status(written.map(|(has_written, _)| has_written)) == IoTaskStatus::Stop {
                 break;
             }
@@ -143,6 +151,7 @@ impl QuicStream {
                 return Poll::Pending;
             }
         }
+
         Poll::Ready(())
     }
 
@@ -163,21 +172,25 @@ impl QuicStream {
             if page.is_empty() {
                 continue;
             }
+
             if !self.gate.may_write()? {
                 pages.prepend(page);
                 return Ok((has_written, false));
             }
+
             let sent = Pin::new(&mut self.send).poll_write(cx, page.as_ref())?;
             if let Poll::Ready(bytes) = sent {
                 page.advance_to(bytes);
                 has_written = true;
             }
+
             pages.prepend(page);
             if sent.is_pending() {
                 self.resize_send_window();
                 return Ok((has_written, true));
             }
         }
+
         Ok((has_written, false))
     }
 }

@@ -35,11 +35,14 @@ async fn silent_sockets_are_evicted_oldest_first() {
             world.lease.pass(5_000);
         }
     }
+
     connects_promptly(&world).await;
     silent.remove(0).closed().await;
+
     // Where the healthy one took its time, another has made room for the next.
     let left = world.broker.sockets.pending();
     assert!(left == PENDING_MAX - 1 || left == PENDING_MAX - 2, "{left}: no more went than had to");
+
     silent.drain(..PENDING_MAX - 1 - left);
     for (number, mut slow) in silent.into_iter().enumerate() {
         // Late is not never.
@@ -55,6 +58,7 @@ async fn trickling_bytes_does_not_prevent_eviction() {
     for _ in 0..2 * PENDING_MAX {
         tricklers.push(world.open().await);
     }
+
     let trickle = async {
         for byte in v311("a-long-client-id-of-which-only-a-byte-comes-at-a-time", 60) {
             for trickler in &mut tricklers {
@@ -64,6 +68,7 @@ async fn trickling_bytes_does_not_prevent_eviction() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
+
     let connect = v311("healthy", 60);
     tokio::select! {
         () = trickle => panic!("nobody was let in meanwhile"),
@@ -77,6 +82,7 @@ async fn trickling_bytes_does_not_prevent_eviction() {
 async fn sockets_waiting_on_the_node_are_not_evicted() {
     let world = small().await;
     world.store.hold();
+
     let mut waiting = Vec::new();
     for number in 0..PENDING_MAX {
         let mut raw = world.open().await;
@@ -84,11 +90,14 @@ async fn sockets_waiting_on_the_node_are_not_evicted() {
         waiting.push(raw);
         until("its claim", || world.store.asked() == number + 1).await;
     }
+
     let mut later: Raw = world.open().await;
     later.send(&v311("later", 60)).await;
+
     let early = timeout(Duration::from_millis(500), later.packet()).await;
     assert!(early.is_err(), "{early:?}: it waits to be accepted");
     assert_eq!((world.store.asked(), world.broker.sockets.count()), (PENDING_MAX, PENDING_MAX));
+
     world.store.answer();
     for raw in &mut waiting {
         assert_eq!(raw.packet().await, b"\x20\x02\x00\x00");

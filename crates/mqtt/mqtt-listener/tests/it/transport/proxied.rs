@@ -26,13 +26,17 @@ async fn behind_a_balancer(connect_timeout_ms: u64) -> World {
 async fn the_client_address_comes_from_the_proxy_header() {
     let world = behind_a_balancer(10_000).await;
     let mut raw = world.open().await;
+
     // Header and CONNECT in one piece: not a byte of the client may be lost.
     raw.send(&[b"PROXY TCP4 192.0.2.7 10.0.0.1 8080 1883\r\n", &v5("a", 60)[..]].concat()).await;
     assert_eq!(raw.packet().await[3], 0);
+
     raw.is_alive().await;
     assert_eq!(world.store.asked.lock().unwrap()[0].peer, "192.0.2.7:8080");
+
     let mut raw = Raw::open(world.ws()).await;
     raw.send(b"PROXY TCP6 2001:db8::1 ::1 80 1883\r\n").await;
+
     let mut web = Web::over(raw).await;
     web.send(BINARY, &v311("b", 60)).await;
     assert_eq!(web.packet().await, b"\x20\x02\x00\x00");
@@ -47,6 +51,7 @@ async fn a_connection_without_a_valid_proxy_header_is_rejected() {
         raw.send(&[&bytes[..], &v311("a", 60)].concat()).await;
         raw.closed().await;
     }
+
     until("all sockets to be counted out", || world.broker.sockets.count() == 0).await;
     assert_eq!(world.store.asked(), 0);
 }
@@ -75,6 +80,7 @@ async fn a_header_from_an_unlisted_address_is_rejected() {
         })
         .await;
         let mut raw = world.open().await;
+
         // The header claims the address of the trusted proxy.
         raw.send(&[b"PROXY TCP4 192.0.2.7 10.0.0.1 8080 1883\r\n", &v5("a", 60)[..]].concat()).await;
         raw.closed().await;

@@ -48,9 +48,11 @@ async fn secured(limits: Limits) -> Secured {
     let certificates = NAMES.map(|name| write(folder.path(), name));
     let mut params = CertificateParams::new(vec![]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+
     let devices = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let ca_file = folder.path().join("devices-ca.pem");
     fs::write(&ca_file, devices.pem()).unwrap();
+
     let files = NAMES.map(|name| CertificateFiles {
         cert_file: folder.path().join(format!("{name}.pem")),
         key_file: folder.path().join(format!("{name}.key")),
@@ -58,6 +60,7 @@ async fn secured(limits: Limits) -> Secured {
         client_ca_file: (name == "devices.test").then(|| ca_file.clone()),
         ..CertificateFiles::default()
     });
+
     let loaded = Certificates::load(files.to_vec()).unwrap();
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
     let world = World::with_config(ListenerConfig {
@@ -69,6 +72,7 @@ async fn secured(limits: Limits) -> Secured {
         ..ListenerConfig::default()
     })
     .await;
+
     Secured { world, certificates, devices, _folder: folder }
 }
 
@@ -91,14 +95,17 @@ impl Secured {
     ) -> std::io::Result<Raw<TlsStream<TcpStream>>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificates[place].clone()).unwrap();
+
         let builder = ClientConfig::builder_with_provider(rollcall_tls::crypto_provider())
             .with_protocol_versions(&[version])
             .unwrap()
             .with_root_certificates(roots);
+
         let config = match identity {
             Some((certificate, key)) => builder.with_client_auth_cert(vec![certificate], key).unwrap(),
             None => builder.with_no_client_auth(),
         };
+
         let name = ServerName::try_from(NAMES[place]).unwrap();
         let tcp = TcpStream::connect(address).await.unwrap();
         TlsConnector::from(Arc::new(config)).connect(name, tcp).await.map(Raw)
@@ -128,10 +135,12 @@ async fn packets_that_arrive_with_the_end_of_the_handshake_and_the_close_are_han
     let mut subscriber = secured.world.subscriber(&v311("subscriber", 60)).await;
     let mut roots = RootCertStore::empty();
     roots.add(secured.certificates[0].clone()).unwrap();
+
     let builder = ClientConfig::builder_with_provider(rollcall_tls::crypto_provider());
     let config = builder.with_protocol_versions(&[&TLS13]).unwrap().with_root_certificates(roots).with_no_client_auth();
     let mut tls = rustls::ClientConnection::new(Arc::new(config), NAMES[0].try_into().unwrap()).unwrap();
     let mut tcp = Raw::open(secured.mqtts()).await;
+
     let records = |tls: &mut rustls::ClientConnection| {
         let mut records = Vec::new();
         while tls.wants_write() {
@@ -139,11 +148,13 @@ async fn packets_that_arrive_with_the_end_of_the_handshake_and_the_close_are_han
         }
         records
     };
+
     tcp.send(&records(&mut tls)).await;
     while tls.is_handshaking() {
         tls.read_tls(&mut &tcp.exactly(1).await[..]).unwrap();
         tls.process_new_packets().unwrap();
     }
+
     let packets = [&v311("sensor", 60), &publish_v3("t", b"21"), DISCONNECT].concat();
     std::io::Write::write_all(&mut tls.writer(), &packets).unwrap();
     tls.send_close_notify();
@@ -156,6 +167,7 @@ async fn a_websocket_client_may_publish_and_close_without_waiting_for_connack() 
     let secured = secured(Limits::default()).await;
     let mut subscriber = secured.world.subscriber(&v311("subscriber", 60)).await;
     let mut web = Web::over(secured.open(secured.wss(), 0, &TLS13, None).await.unwrap()).await;
+
     secured.world.store.hold();
     web.send(BINARY, &[&v311("sensor", 60), &publish_v3("t", b"21"), DISCONNECT].concat()).await;
     web.send(CLOSE, b"").await;
@@ -197,11 +209,14 @@ async fn clients_talk_over_tls_1_2_and_1_3_and_get_the_certificate_of_the_name_t
             let mut raw = secured.open(secured.mqtts(), place, version, None).await.unwrap();
             raw.send(&v311("a", 60)).await;
             assert_eq!(raw.packet().await, b"\x20\x02\x00\x00");
+
             raw.send(&subscribe_v3("t")).await;
             raw.packet().await;
+
             let payload = vec![b'x'; 100_000];
             raw.send(&publish_v3("t", &payload)).await;
             assert!(raw.packet().await.ends_with(&payload), "many records");
+
             raw.send(b"\xe0\x00").await;
             raw.closed().await;
         }
@@ -214,12 +229,15 @@ async fn clients_talk_over_web_socket_over_tls() {
     let mut tcp = secured.world.connect(&v311("tcp", 60)).await;
     tcp.send(&subscribe_v3("t")).await;
     tcp.packet().await;
+
     let mut web = Web::over(secured.open(secured.wss(), 1, &TLS13, None).await.unwrap()).await;
     web.connected(&v5("web", 60)).await;
     web.send(BINARY, b"\x30\x06\x00\x01t\x00hi").await;
     assert_eq!(tcp.packet().await, publish_v3("t", b"hi"));
+
     let _new = secured.connect(&v5("web", 60)).await;
     assert_eq!(web.packet().await, b"\xe0\x01\x8e", "the farewell passes all layers");
+
     web.closed().await;
 }
 
@@ -229,6 +247,7 @@ async fn a_server_name_that_requires_client_certificates_rejects_clients_without
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec![]).unwrap();
     params.distinguished_name.push(DnType::CommonName, "device-1");
+
     let certificate = params.signed_by(&key, &secured.devices).unwrap().der().clone();
     let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
     let identity = || Some((certificate.clone(), key.clone_key()));
@@ -236,11 +255,14 @@ async fn a_server_name_that_requires_client_certificates_rejects_clients_without
         let mut raw = secured.open(secured.mqtts(), 2, version, identity()).await.unwrap();
         raw.send(&v311("a", 60)).await;
         assert_eq!(raw.packet().await, b"\x20\x02\x00\x00");
+
         let claims = secured.world.store.asked();
+
         // In TLS 1.3 a client is done before the server looks; in 1.2 the close may come first.
         if let Ok(mut raw) = secured.open(secured.mqtts(), 2, version, None).await {
             raw.closed().await;
         }
+
         until("the socket to be counted out", || secured.world.broker.sockets.count() == 1).await;
         assert_eq!(secured.world.store.asked(), claims);
     }
@@ -277,6 +299,7 @@ async fn a_rejected_tls_handshake_reports_the_reason() {
         let mut raw = Raw::open(address).await;
         raw.send(HELLO_OF_OLD_CIPHERS).await;
         assert_eq!(raw.rest().await, b"\x15\x03\x03\x00\x02\x02\x28", "handshake_failure");
+
         // In TLS 1.3 a client learns behind its own end of the handshake, encrypted, what its certificate is worth.
         let stranger = rcgen::generate_simple_self_signed(["device-1".to_owned()]).unwrap();
         let key = PrivateKeyDer::try_from(stranger.signing_key.serialize_der()).unwrap();
@@ -285,6 +308,7 @@ async fn a_rejected_tls_handshake_reports_the_reason() {
         let refused = shaken.0.read_u8().await.unwrap_err();
         assert!(refused.to_string().contains("fatal alert"), "{refused}");
     }
+
     until("all sockets to be counted out", || secured.world.broker.sockets.count() == 0).await;
 }
 
@@ -326,6 +350,7 @@ async fn clients_that_stall_before_or_within_their_hello_block_no_other_handshak
         raw.send(&HELLO_OF_OLD_CIPHERS[..length]).await;
         stalled.push(raw);
     }
+
     let _healthy = secured.connect(&v311("healthy", 60)).await;
     assert_eq!(secured.world.broker.sockets.count(), stalled.len() + 1, "it waited for no timeout");
 }

@@ -66,6 +66,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Web<S> {
                 frame.extend(u16::try_from(payload.len()).unwrap().to_be_bytes());
             }
         }
+
         frame.extend(mask);
         frame.extend(payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));
         self.raw.send(&frame).await;
@@ -80,6 +81,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Web<S> {
             }
             len => usize::from(len),
         };
+
         (head[0], self.raw.exactly(len).await)
     }
 
@@ -114,13 +116,16 @@ async fn all_versions_connect_over_web_socket_and_talk_to_clients_over_tcp() {
     let mut tcp = world.connect(&v311("tcp", 60)).await;
     tcp.send(&subscribe_v3("#")).await;
     tcp.packet().await;
+
     for (connect, is_5) in [(v31("w31", 60), false), (v311("w311", 60), false), (v5("w5", 60), true)] {
         let mut web = Web::connect(world.ws(), &connect).await;
         web.send(BINARY, &if is_5 { subscribe_v5("t") } else { subscribe_v3("t") }).await;
         assert_eq!(web.packet().await[0], 0x90);
+
         web.send(BINARY, &if is_5 { publish_v5("t", b"hi") } else { publish_v3("t", b"hi") }).await;
         assert_eq!(web.packet().await, if is_5 { publish_v5("t", b"hi") } else { publish_v3("t", b"hi") });
         assert_eq!(tcp.packet().await, publish_v3("t", b"hi"));
+
         web.send(BINARY, b"\xe0\x00").await;
         web.closed().await;
     }
@@ -133,6 +138,7 @@ async fn a_text_frame_ends_the_connection() {
     let mut web = Web::open(world.ws()).await;
     web.send(TEXT, &v311("a", 60)).await;
     web.closed().await;
+
     let mut web = Web::connect(world.ws(), &v311("a", 60)).await;
     web.send(TEXT, b"\xc0\x00").await;
     web.closed().await;

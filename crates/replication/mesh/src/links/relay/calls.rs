@@ -73,9 +73,11 @@ impl RelayBudget {
         let Some((target, request)) = open_envelope(request) else {
             return not("the envelope of a relayed call is missing or nested");
         };
+
         if links.peers.get(origin).is_none() {
             return not("the caller is not a known member");
         }
+
         let Some(peer) = links.peers.get(target).filter(|_| target != origin) else {
             return not("the target is not a peer of this node");
         };
@@ -83,6 +85,7 @@ impl RelayBudget {
             links.local.metrics.relay_full.increment(1);
             return not("the caller has too many relayed bytes in flight");
         };
+
         // Use the direct link, because a call may be relayed only once.
         let call = peer
             .begin_call(&links.return_links, next_hops::wrap_in_envelope(Kind::Relayed, origin, request), deadline)
@@ -111,10 +114,12 @@ pub(crate) fn unwrap_relayed(
     let Some((origin, request)) = open_envelope(request) else {
         return Err("the envelope of a relayed call is missing or nested");
     };
+
     let known = |node| links.peers.get(node).is_some();
     if origin == common || !known(origin) || !known(common) {
         return Err("the origin and the relay of a call must be two different known members");
     }
+
     links.local.metrics.relayed_in.increment(1);
     Ok((origin, request))
 }
@@ -127,6 +132,7 @@ fn open_envelope(request: Request) -> Option<(NodeId, Request)> {
     if let Some(Kind::Relay | Kind::Relayed | Kind::Reach) = Kind::from_number(relayed.kind) {
         return None;
     }
+
     let kind = relayed.kind;
     let lane = relayed.lane;
     let inner = Request { kind, group, lane, deadline_ms, payload, relayed: None, traceparent, one_way: false };
@@ -144,10 +150,12 @@ mod tests {
         let passing = RelayBudget::default();
         let large = passing.try_reserve(2 * RELAY_BYTES_MAX).unwrap();
         assert!(passing.try_reserve(1).is_none());
+
         drop(large);
         let halves =
             [passing.try_reserve(RELAY_BYTES_MAX / 2).unwrap(), passing.try_reserve(RELAY_BYTES_MAX / 2).unwrap()];
         assert!(passing.try_reserve(1).is_none());
+
         drop(halves);
         assert!(passing.try_reserve(1).is_some());
         assert_eq!(passing.0.load(Ordering::Relaxed), 0);
@@ -165,9 +173,11 @@ mod tests {
             traceparent: "00-1-2-01".to_owned(),
             one_way: false,
         };
+
         let envelope = next_hops::wrap_in_envelope(Kind::Relay, NodeId(7), call.clone());
         assert_eq!((envelope.kind, envelope.lane), (Kind::Relay.number(), 0));
         assert_eq!(open_envelope(envelope.clone()), Some((NodeId(7), call)));
+
         for kind in [Kind::Relay, Kind::Relayed, Kind::Reach] {
             let call = Request { kind: kind.number(), ..Request::default() };
             assert_eq!(open_envelope(next_hops::wrap_in_envelope(Kind::Relay, NodeId(7), call)), None);

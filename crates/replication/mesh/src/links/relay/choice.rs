@@ -62,8 +62,10 @@ impl LinkStates {
             } else {
                 is_relayed || lasts >= RELAY_FAILOVER_DELAY
             };
+
             wants.then_some(*peer)
         };
+
         self.0.iter().filter_map(wants).collect()
     }
 }
@@ -102,9 +104,11 @@ impl RelaySelector {
             let heard = links.peers.get(*node).and_then(|peer| peer.last_seen(&links.return_links));
             heard.is_none_or(|heard| now.duration_since(heard) >= UNRESPONSIVE_AFTER)
         };
+
         let answering: BTreeSet<NodeId> = up.iter().copied().filter(|node| !is_silent(node)).collect();
         self.reports.retain(|node, _| up.contains(node));
         self.states.update(&links.peers.ids(), &answering, now);
+
         let relayed = links.next_hops.relayed();
         let said = |node: &NodeId| self.reports.get(node).filter(|_| answering.contains(node)).cloned();
         let in_need = self.states.peers_needing_relay(&relayed, now);
@@ -120,6 +124,7 @@ impl RelaySelector {
     /// Returns false if a responsive peer has repeated its report, which cannot change a next hop.
     fn record_report(&mut self, node: NodeId, answer: Result<Bytes, CallError>) -> bool {
         self.queries_in_flight.remove(&node);
+
         let report: BTreeSet<NodeId> = match answer.map(ReachReply::decode) {
             Ok(Ok(reply)) => reply.nodes.into_iter().take(REACHABLE_NODES_MAX).map(NodeId).collect(),
             // A peer that rejects the query or sends an invalid response cannot be a relay.
@@ -139,6 +144,7 @@ pub(crate) async fn run(links: Arc<Links>) {
     let mut answers = FuturesUnordered::new();
     let mut tick = interval(REACHABILITY_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let mut is_outdated = true;
     let mut is_needed = false;
     loop {
@@ -148,6 +154,7 @@ pub(crate) async fn run(links: Arc<Links>) {
             // Relaying needs at least three nodes.
             is_needed = links.peers.ids().len() > 1;
         }
+
         tokio::select! {
             () = links.local.shutdown.cancelled() => return,
             changed = connected.changed() => if changed.is_err() { return },
@@ -156,11 +163,13 @@ pub(crate) async fn run(links: Arc<Links>) {
             _ = tick.tick(), if is_needed => {
                 known.update_next_hops(&links);
                 is_outdated = false;
+
                 let needs_reports = !known.states.are_all_responsive() || !links.next_hops.relayed().is_empty();
                 let up = links.connected.borrow().clone();
                 for (node, peer) in up.into_iter().filter_map(|node| Some((node, links.peers.get(node)?))) {
                     let request = Request { kind: Kind::Reach.number(), ..Request::default() };
                     peer.probe_links_if_unresponsive(&links.return_links, &request);
+
                     let is_idle = |seen: Instant| seen.elapsed() >= QUERY_IDLE_PEER_AFTER;
                     if (needs_reports || peer.last_seen(&links.return_links).is_none_or(is_idle))
                         && !known.queries_in_flight.contains(&node)
@@ -198,6 +207,7 @@ mod tests {
         assert_eq!(select_relay(PEER, None, &all), Some(NodeId(4)));
         assert_eq!(select_relay(PEER, Some(NodeId(5)), &all), Some(NodeId(5)));
         assert_eq!(select_relay(PEER, Some(NodeId(3)), &all), Some(NodeId(4)), "it reaches the peer no more");
+
         assert_eq!(select_relay(PEER, Some(NodeId(9)), &all), Some(NodeId(4)), "its link is down");
         assert_eq!(
             select_relay(PEER, None, &Reachability::from([says(3, &[5])])),
@@ -234,18 +244,22 @@ mod tests {
         let begin = Instant::now();
         let none = BTreeMap::new();
         let over = BTreeMap::from([(PEER, NodeId(3))]);
+
         states.update(&peers, &peers, begin);
         assert_eq!(states.peers_needing_relay(&none, begin + 2 * RELAY_FAILOVER_DELAY), nodes(&[]));
+
         let down = begin + RELAY_FAILBACK_DELAY;
         states.update(&peers, &nodes(&[3]), down);
         assert_eq!(states.peers_needing_relay(&none, down + RELAY_FAILOVER_DELAY / 2), nodes(&[]));
         assert_eq!(states.peers_needing_relay(&none, down + RELAY_FAILOVER_DELAY), nodes(&[2]));
+
         let up = down + 2 * RELAY_FAILOVER_DELAY;
         states.update(&peers, &peers, up);
         states.update(&peers, &peers, up + RELAY_FAILOVER_DELAY);
         assert_eq!(states.peers_needing_relay(&none, up), nodes(&[]), "it never was relayed to");
         assert_eq!(states.peers_needing_relay(&over, up + RELAY_FAILBACK_DELAY / 2), nodes(&[2]));
         assert_eq!(states.peers_needing_relay(&over, up + RELAY_FAILBACK_DELAY), nodes(&[]));
+
         states.update(&nodes(&[3]), &peers, up);
         assert_eq!(
             states.peers_needing_relay(&over, up + RELAY_FAILBACK_DELAY / 2),

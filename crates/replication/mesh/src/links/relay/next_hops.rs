@@ -66,6 +66,7 @@ impl NextHops {
         if before == over {
             return;
         }
+
         self.publish(connected);
         for (peer, node) in before.iter().filter(|(peer, node)| over.get(peer) != Some(node)) {
             Metrics::set_relayed_pair(*peer, *node, false);
@@ -73,6 +74,7 @@ impl NextHops {
                 tracing::info!(%peer, over = %node, "calls to the peer no longer use a relay");
             }
         }
+
         for (peer, node) in over.iter().filter(|(peer, node)| before.get(peer) != Some(node)) {
             Metrics::set_relayed_pair(*peer, *node, true);
             tracing::info!(%peer, over = %node, "no working direct link; calls to the peer now use a relay");
@@ -87,6 +89,7 @@ impl NextHops {
         let mut now: BTreeMap<NodeId, NextHop> = up.iter().map(|peer| (*peer, NextHop::Direct)).collect();
         let over = chosen.relays.iter().filter(|(_, node)| up.contains(node));
         now.extend(over.map(|(peer, node)| (*peer, NextHop::Relay(*node))));
+
         self.table.send_if_modified(|reached| {
             let differs = *reached != now;
             if differs {

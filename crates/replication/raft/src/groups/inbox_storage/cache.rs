@@ -64,6 +64,7 @@ mod tests {
             cache.insert(LogIndex(index), Arc::default());
         }
         assert_eq!(held(&cache), [2, 8, 9]);
+
         cache.trim(|index| index.0 != 8);
         assert_eq!(held(&cache), [2, 9]);
     }

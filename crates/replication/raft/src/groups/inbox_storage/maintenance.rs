@@ -62,13 +62,16 @@ impl Sweep {
             self.recheck_from = Some(0);
             self.recheck_applied_index = applied;
         }
+
         if let Some(from) = self.recheck_from {
             self.recheck_from = sweep_batch(messages, from).await?.filter(|next| *next < self.first_unchecked);
         }
+
         while let Some(next) = sweep_batch(messages, self.first_unchecked).await? {
             self.first_unchecked = next;
             tokio::task::yield_now().await;
         }
+
         Ok(())
     }
 }
@@ -85,14 +88,17 @@ async fn sweep_batch(messages: &MessageStore, from: u64) -> io::Result<Option<u6
             bytes += excerpt.len();
             excerpts.push((index, excerpt));
         }
+
         if bytes >= SWEEP_WRITE_BYTES {
             messages.archive.save_excerpts(std::mem::take(&mut excerpts)).await?;
             bytes = 0;
         }
     }
+
     if !excerpts.is_empty() {
         messages.archive.save_excerpts(excerpts).await?;
     }
+
     Ok(Some(next))
 }
 
@@ -101,9 +107,11 @@ async fn sweep_batch(messages: &MessageStore, from: u64) -> io::Result<Option<u6
 fn release_from(messages: &MessageStore, from: u64) -> Option<(u64, Vec<(u64, u64)>)> {
     let mut archived = messages.archive.list_archived(from, SWEEP_ENTRIES_MAX);
     let applied = messages.replica.read();
+
     // Skip messages that were fetched for an incoming snapshot: the state does not refer to them until the snapshot is
     // installed.
     archived.retain(|(index, _)| *index <= applied.index().0);
+
     let next = archived.last()?.0 + 1;
     let mut unneeded = Vec::new();
     let mut sparse = Vec::new();
@@ -115,6 +123,7 @@ fn release_from(messages: &MessageStore, from: u64) -> Option<(u64, Vec<(u64, u6
             Some(_) => {}
         }
     }
+
     drop(applied);
     messages.archive.release_archived(&unneeded);
     Some((next, sparse))

@@ -53,15 +53,19 @@ impl MessageStore {
         if let Some(excerpt) = cached() {
             return Ok(excerpt);
         }
+
         let _turn = self.disk_reads.acquire().await.map_err(io::Error::other)?;
+
         // Another task may have cached this log entry's messages while this task waited for a disk read permit.
         if let Some(excerpt) = cached() {
             return Ok(excerpt);
         }
+
         let excerpt = Arc::new(self.read(index).await?);
         if !excerpt.0.is_empty() {
             self.cache.lock().insert(index, Arc::clone(&excerpt));
         }
+
         Ok(excerpt)
     }
 
@@ -69,10 +73,12 @@ impl MessageStore {
     pub(super) async fn read(&self, index: LogIndex) -> io::Result<Excerpt> {
         let needed = || self.replica.read().state.state.needed_ordinals(index);
         let ordinals = needed();
+
         // If no message is needed, the log may hold an uncommitted entry at this index, so do not read it.
         if ordinals.is_empty() {
             return Ok(Excerpt::default());
         }
+
         match self.archive.read_entry_or_excerpt(index.0).await? {
             Some(kept) => run_blocking(move || Excerpt::decode(&kept, &ordinals)).await?.map_err(io::Error::other),
             None if needed().is_empty() => Ok(Excerpt::default()),

@@ -50,6 +50,7 @@ impl Links {
         let directory = DataDirectory::open(path.join(me.to_string())).unwrap();
         let store = Store::open(&directory, StoreConfig::default()).unwrap();
         let config = GroupsConfig { entries_per_snapshot: 20, ..GroupsConfig::default() };
+
         let mesh: Arc<dyn PeerLinks> = self.clone();
         let (group, messages, upkeep) =
             start(InboxGroup(0), NodeId(me), 1, Arc::default(), &store, &mesh, &config, Arc::default()).await.unwrap();
@@ -87,11 +88,14 @@ impl PeerLinks for Links {
         if kind != Kind::InboxPull {
             return node.group.handle.receive(kind, &request, || panic!("diverged")).await.map_err(CallError::Refused);
         }
+
         let pull: PullRequest = payload::decode_up_to(formats::INBOXES, &request).unwrap();
         self.pulls.lock().push(pull.entries[0]);
+
         if self.pulls.lock().len() == 2 {
             return Err(CallError::Unknown("lost".to_owned()));
         }
+
         Ok(node.messages.handle_pull(&request).await.unwrap())
     }
 
@@ -124,14 +128,17 @@ impl Node {
     async fn fill(&self) -> Vec<LogPosition> {
         self.group.handle.initialize(&[NodeId(1)].into()).await.unwrap();
         eventually("it leads", || self.group.handle.is_leader() && self.group.replica.position().index > 0).await;
+
         let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
         let batch = |number, operations| Step::Batch(Batch { owner, number: OperationNumber(number), operations });
         self.write(batch(1, vec![attach("gone"), attach("stays")])).await;
+
         let mut places = Vec::new();
         for n in 0..25 {
             let index = self.write(batch(2 + u64::from(n), vec![send("gone", 100 + n), send("stays", n)])).await;
             places.push(LogPosition { index, ordinal: 1 });
         }
+
         eventually("the log is purged", || !self.messages.archive.list_archived(places[5].index.0, 1).is_empty()).await;
         places
     }

@@ -72,6 +72,7 @@ impl PullRequest {
                 self.entries.len()
             )));
         }
+
         Ok(self.entries.drain(..excerpts.len()).zip(excerpts).map(|(index, excerpt)| (index.0, excerpt.0)).collect())
     }
 }
@@ -99,6 +100,7 @@ impl MessageStore {
         let _alone = self.pull_lock.lock().await;
         let inboxes = run_blocking(move || Inboxes::decode(&data)).await?.map_err(io::Error::other)?;
         self.spools.pull(mesh, sender, group, snapshot, inboxes.state.spools()).await?;
+
         // Skip the log entries that this replica has applied: it already has all of their messages that are still
         // needed.
         let mut done = self.replica.position().index;
@@ -106,6 +108,7 @@ impl MessageStore {
             let needed = inboxes.state.needed_entries(LogIndex(done + 1), PULL_ENTRIES_MAX);
             let Some((last, _)) = needed.last() else { return Ok(()) };
             done = last.0;
+
             let lacking = needed.iter().map(|(index, _)| *index).filter(|index| !self.archive.has_excerpt(index.0));
             let mut pull = PullRequest { snapshot, entries: lacking.collect() };
             while !pull.entries.is_empty() {
@@ -113,6 +116,7 @@ impl MessageStore {
                 // uncommitted entry at the same index.
                 self.archive.save_excerpts(pull.fetch_remote(mesh, sender, group).await?).await?;
             }
+
             tokio::task::yield_now().await;
         }
     }
@@ -123,6 +127,7 @@ impl MessageStore {
         if self.replica.position().index < pull.snapshot.0 {
             return Err(io::Error::other(format!("this replica has not applied log entry {} yet", pull.snapshot)));
         }
+
         let begun = Instant::now();
         let mut excerpts = Vec::new();
         let mut bytes = 0;
@@ -134,6 +139,7 @@ impl MessageStore {
             }
             excerpts.push(LogPayload(excerpt));
         }
+
         payload::encode_as(formats::INBOXES, &excerpts).map(Bytes::from).map_err(io::Error::other)
     }
 }

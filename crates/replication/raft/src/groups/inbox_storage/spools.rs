@@ -79,10 +79,12 @@ impl LocalSpools {
         if timeout(APPLY_TIMEOUT, applied).await != Ok(true) {
             return Err(io::Error::other(format!("this replica has not applied log entry {at_least} yet")));
         }
+
         let removed = || Some(self.inspect(|spools| spools.needed_from(number))).filter(|head| *head > offset);
         if let Some(head) = removed() {
             return Ok(Chunk::RemovedBefore(head));
         }
+
         let tail = self.inspect(|spools| spools.with_number(number).map_or(0, |spool| spool.tail.offset));
         let available = usize::try_from(tail.saturating_sub(offset)).unwrap_or(usize::MAX);
         let files = self.files()?;
@@ -122,6 +124,7 @@ impl LocalSpools {
             if end.saturating_sub(offset) >= PULL_SYNC_BYTES {
                 tracing::info!(%group, spool = number, remaining_bytes = end - offset, "copying a spool from the leader");
             }
+
             while offset < end {
                 let length = usize::try_from(end - offset).unwrap_or(usize::MAX);
                 let next = match (ChunkRequest { at_least: snapshot, number, offset, length })
@@ -136,25 +139,30 @@ impl LocalSpools {
                         next
                     }
                 };
+
                 if next <= offset {
                     return Err(io::Error::other(format!(
                         "the sender has no bytes of spool {number} at offset {offset}"
                     )));
                 }
+
                 self.pulled.lock().insert(number, next);
                 if next / PULL_SYNC_BYTES != offset / PULL_SYNC_BYTES {
                     let files = self.files()?;
                     run_blocking(move || files.sync()).await??;
                 }
+
                 offset = next;
             }
         }
+
         Ok(())
     }
 
     /// Deletes the files whose records were all removed, until the replica is closed.
     pub(super) async fn sweep(&self, group: GroupId) {
         let Some(files) = &self.files else { return };
+
         let mut positions = self.replica.watch();
         let mut swept = None;
         let mut has_failed = false;
@@ -170,9 +178,11 @@ impl LocalSpools {
                 if let (Err(error), false) = (&result, has_failed) {
                     tracing::warn!(%group, %error, "cannot delete delivered spool files");
                 }
+
                 swept = result.is_ok().then_some(first_files);
                 has_failed = result.is_err();
             }
+
             next_tick(SWEEP_INTERVAL).await;
         }
     }

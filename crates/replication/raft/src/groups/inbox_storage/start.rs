@@ -37,9 +37,11 @@ pub(crate) async fn start(
     inboxes.spool_files = store.spools_of(id);
     inboxes.losses = Some(losses);
     *inboxes.cache.lock() = Cache::new(CACHE_BYTES / InboxGroup::all(partitions).count().max(1));
+
     let group = Group::start(id, me, inboxes, clock, store, mesh, config).await?;
     let messages = Arc::new(MessageStore::new(Arc::clone(&group.replica), archive));
     maintenance::release_unneeded(&messages);
+
     let handle = Arc::clone(&group.handle);
     let kept = Arc::clone(&messages);
     let snapshots = snapshot_policy::run(&group, config);

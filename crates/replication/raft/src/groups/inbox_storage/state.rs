@@ -78,15 +78,18 @@ impl ReplicatedState for Inboxes {
         if let Some(files) = &self.spool_files {
             self.state.spool_appends().iter().for_each(|one| files.append(one.number, one.offset, &one.record.0));
         }
+
         // Messages for offline clients are not cached: they would fill the cache and be evicted before the clients
         // reconnect.
         let needed =
             if self.state.has_readers_for_last_entry() { self.state.needed_ordinals(index) } else { Vec::new() };
         let mut cache = self.cache.lock();
         cache.trim(|index| self.needed_bytes(index).is_some());
+
         if !needed.is_empty() {
             cache.insert(index, Arc::new(Excerpt::from_command(&command, &needed)));
         }
+
         outcomes
     }
 

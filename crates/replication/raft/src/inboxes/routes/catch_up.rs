@@ -97,6 +97,7 @@ pub(super) async fn catch_up(
     while cluster.read().state.last_incarnation(groups.me()) < incarnation {
         let _ = position.changed().await;
     }
+
     // Inbox groups created after this incarnation registered need no catch-up, because every SUBACK in them has waited
     // for this node to apply the route.
     if cluster.read().state.inbox_groups().is_some() {

@@ -25,8 +25,10 @@ pub(super) async fn run(groups: &Groups, group: InboxGroup, local_progress: &Pro
             {
                 hosted.proposer.propose_maintenance(InboxMaintenance::RoutesConfirmed(index)).await;
             }
+
             sleep(CONFIRMATION_INTERVAL).await;
         }
+
         if changes.changed().await.is_err() {
             return;
         }

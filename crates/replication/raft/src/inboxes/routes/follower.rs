@@ -15,10 +15,12 @@ pub(super) async fn follow(groups: &Groups, group: InboxGroup, progress: &Progre
     loop {
         let update = next_update(groups, group, progress, &mut followed.cursor).await;
         sink.set_inbox_routes(group, &followed.apply(update));
+
         if followed.cursor.reload_after.is_none() {
             sink.set_inbox_index(group, followed.cursor.index);
             progress.advance(followed.cursor.index);
         }
+
         // A local replica returns the next page immediately, so yield to other tasks.
         tokio::task::yield_now().await;
     }
@@ -28,6 +30,7 @@ pub(super) async fn follow(groups: &Groups, group: InboxGroup, progress: &Progre
 /// is waiting for them.
 async fn next_update(groups: &Groups, group: InboxGroup, progress: &Progress, cursor: &mut RouteCursor) -> RouteUpdate {
     let is_loaded = cursor.reload_after.is_none();
+
     // This long poll stays open during the short requests below, because a cancelled poll would keep waiting on the
     // leader.
     let change = source::read(groups, group, RouteRequest { cursor: cursor.clone(), until: None });
@@ -38,10 +41,12 @@ async fn next_update(groups: &Groups, group: InboxGroup, progress: &Progress, cu
             if !update.is_empty() {
                 return update;
             }
+
             cursor.index = update.changes.through;
             progress.advance(cursor.index);
         }
     };
+
     tokio::select! {
         biased;
         update = change => update,

@@ -89,6 +89,7 @@ impl InboxRoutes {
                     );
                 }));
             }
+
             let catching_up = WhenWoken::new(self.catch_up.run(groups, read_points, &self.local_progress));
             tokio::join!(join_all(following), catching_up);
         })
@@ -113,13 +114,16 @@ impl InboxRouteProgress for InboxRoutes {
         if self.catch_up.is_done() {
             return None;
         }
+
         if self.catch_up.is_serving() {
             let done = self.catch_up.wait_until_done();
             return Some(Box::pin(async move { timeout(CATCH_UP_TIMEOUT, done).await == Ok(true) }));
         }
+
         if !self.groups.has_serving_format() {
             return None;
         }
+
         // A drained node may still lead a group and publish wills and events. SUBACKs do not wait for it to apply route
         // changes, so it must bring its routes up to date every time it needs them.
         let groups = self.groups.clone();

@@ -36,6 +36,7 @@ impl PropagationCheck<'_> {
                 newcomers.retain(|owner| !registered.contains(owner));
                 self.wait_for_all(&newcomers, index).await;
             };
+
             tokio::join!(self.local_progress.wait_for_index(index), self.wait_for_all(&registered, index), newcomers);
             known.advance(index);
         }
@@ -60,11 +61,13 @@ impl PropagationCheck<'_> {
                 let _ = position.changed().await;
             }
         };
+
         let followed = async {
             while !self.request_confirmation(owner, index).await {
                 sleep(UNAVAILABLE_RETRY_DELAY).await;
             }
         };
+
         tokio::select! {
             biased;
             () = retired => {}
@@ -94,6 +97,7 @@ pub(super) async fn handle_peer_request(
         // still hold its lease.
         return Err(format!("incarnation {incarnation} has not started in this process"));
     }
+
     match timeout(CONFIRM_ATTEMPT_TIMEOUT, followed.wait_for_index(index)).await {
         Ok(true) => Ok(Bytes::new()),
         Ok(false) | Err(_) => Err(format!("route changes are not applied up to log index {index} yet")),

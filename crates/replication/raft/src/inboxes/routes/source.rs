@@ -60,11 +60,13 @@ pub(super) async fn read(groups: &Groups, group: InboxGroup, request: RouteReque
         } else {
             read_from_leader(groups, id, &request).await
         };
+
         match reply {
             Some(RouteResponse::Update(update)) => return update,
             Some(RouteResponse::Redirect(leader)) => groups.set_leader_hint(id, leader),
             None => groups.set_leader_hint(id, None),
         }
+
         back_off(&mut pause).await;
     }
 }
@@ -76,6 +78,7 @@ async fn read_local_with_fallback(groups: &Groups, group: InboxGroup, request: &
     if here.as_ref().is_some_and(|update| request.until.is_none() || request.is_satisfied_by(update)) {
         return here;
     }
+
     let try_at = |to| async move {
         match read_from_peer(groups, to, GroupId::inbox_group(group), request).await {
             Some(RouteResponse::Update(update)) => Ok(update),
@@ -83,6 +86,7 @@ async fn read_local_with_fallback(groups: &Groups, group: InboxGroup, request: &
             Some(RouteResponse::Redirect(None)) | None => Err(LeaderCallError::Unavailable),
         }
     };
+
     tokio::select! {
         biased;
         here = read_local(groups, group, request, request.long_poll_timeout() + RESPONSE_TIMEOUT) => here,
@@ -98,6 +102,7 @@ async fn read_from_peer(groups: &Groups, to: NodeId, group: GroupId, request: &R
     if to == groups.me() {
         return None;
     }
+
     let within = request.long_poll_timeout() + RESPONSE_TIMEOUT;
     let request = payload::encode_as(formats::INBOXES, request).ok()?;
     let reply = groups.mesh().call(to, Kind::InboxRoutes as u32, group.0, 0, request.into(), within).await.ok()?;
@@ -105,6 +110,7 @@ async fn read_from_peer(groups: &Groups, to: NodeId, group: GroupId, request: &R
     if matches!(reply, RouteResponse::Update(_)) {
         groups.set_leader_hint(group, Some(to));
     }
+
     Some(reply)
 }
 
@@ -116,6 +122,7 @@ async fn read_local(groups: &Groups, group: InboxGroup, request: &RouteRequest, 
         let index = applied.index();
         (index >= request.cursor.index).then(|| RouteUpdate::read(&applied.state.state, index, &request.cursor))
     };
+
     let mut position = replica.watch();
     let deadline = Instant::now() + wait;
     loop {
@@ -138,6 +145,7 @@ pub(super) async fn handle_peer_request(groups: &Groups, group: InboxGroup, requ
     } else {
         RouteResponse::Redirect(leader)
     };
+
     payload::encode_as(formats::INBOXES, &reply).map(Bytes::from).map_err(|e| e.to_string())
 }
 
@@ -161,6 +169,7 @@ async fn request_read_point(groups: &Groups, points: &ReadPoints, group: GroupId
     if to == groups.me() {
         return points.resolve(to, &asks, READ_ATTEMPT_TIMEOUT).await.pop();
     }
+
     let request = Bytes::from(wire::read_point_request(&asks).encode_to_vec());
     let reply = groups.mesh().call(to, Kind::ReadPoint as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await.ok()?;
     wire::read_point_results(&asks, &ReadPointReply::decode(reply).ok()?).pop()

@@ -51,12 +51,14 @@ impl RouteUpdate {
             Some(changes) if changes.routes.is_empty() => (none, cursor.reload_after.clone()),
             Some(changes) => (changes, cursor.reload_after.clone()),
         };
+
         // A page must not be newer than the changes, or it could lack a route whose replacement has not been sent.
         let page = loading.filter(|_| changes.through >= state.routes_changed_at()).map(|after| {
             let mut routes = state.routes(&after, ROUTES_PER_UPDATE);
             routes.truncate(count_fitting(&routes));
             RoutePage { after, routes }
         });
+
         RouteUpdate { changes, page }
     }
 
@@ -100,6 +102,7 @@ impl FollowedRoutes {
         let mut routes = changes.routes;
         self.cursor.index = self.cursor.index.max(changes.through);
         self.record_filters(&routes);
+
         if let Some(RoutePage { after, routes: mut page }) = page {
             self.cursor.reload_after = page.last().map(|last| last.filter.clone());
             let until = self.cursor.reload_after.as_deref();
@@ -111,10 +114,12 @@ impl FollowedRoutes {
                 .filter(|filter| page.binary_search_by_key(filter, |route| route.filter.as_str()).is_err())
                 .map(|filter| Route { filter: filter.to_owned(), count: 0, offline: false })
                 .collect();
+
             page.extend(gone);
             self.record_filters(&page);
             routes.append(&mut page);
         }
+
         self.defer_removals_during_reload(&mut routes);
         routes
     }

@@ -76,6 +76,7 @@ impl Pair {
 
     fn apply(&mut self, operation: Operation) -> Outcome {
         self.index += 1;
+
         let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
         let batch = Batch { owner, number: OperationNumber(self.index), operations: vec![operation] };
         let command = Command { now: ClusterTime(1), steps: vec![Step::Batch(batch)] };
@@ -105,6 +106,7 @@ impl Pair {
     fn step(&mut self) -> bool {
         let update = RouteUpdate::read(&self.state, LogIndex(self.index), &self.followed.cursor);
         assert!(encode(&update).len() < 3 << 20);
+
         let has_news = !update.is_empty();
         for route in self.followed.apply(update) {
             if route.count == 0 {
@@ -114,6 +116,7 @@ impl Pair {
                 self.table.insert(route.filter);
             }
         }
+
         has_news
     }
 
@@ -130,10 +133,12 @@ fn a_reload_removes_only_routes_that_are_gone_and_misses_no_change_between_its_p
     pair.subscribe((0..3000).map(|number| format!("{number:04}")));
     pair.catch_up();
     pair.unsubscribe(&["0000", "1025", "2999"]);
+
     // A snapshot has no changes.
     pair.state = decode(&encode(&pair.state));
     pair.step();
     assert_eq!(pair.followed.cursor.reload_after.as_deref(), Some("1024"));
+
     pair.unsubscribe(&["0001", "2500"]);
     pair.subscribe(["0001/new", "2500/new"]);
     pair.catch_up();
@@ -157,9 +162,11 @@ fn a_reload_keeps_folded_filters_until_their_pattern_arrives_behind_other_change
     pair.subscribe(["b"]);
     pair.state = decode(&encode(&pair.state));
     pair.step();
+
     for round in 0..5 {
         pair.subscribe((0..1024).map(|number| format!("A{round}-{number}")));
     }
+
     pair.set_pattern_routes(true);
     pair.catch_up_while_the_fleet_stays_routed();
 }
@@ -185,10 +192,12 @@ fn the_cursor_passes_entries_of_raft_itself() {
 fn route_request_and_reply_encoding_is_stable() {
     let mut pair = Pair::new();
     pair.subscribe(["a/+"]);
+
     let cursor = RouteCursor { index: LogIndex(1), reload_after: Some("a".to_owned()) };
     let update = RouteResponse::Update(RouteUpdate::read(&pair.state, LogIndex(2), &cursor));
     let replies = [("changes and a page", update), ("elsewhere", RouteResponse::Redirect(Some(NodeId(300))))];
     hold_in(formats::INBOXES, "inbox-routes-reply", &replies);
+
     let request = RouteRequest { cursor, until: Some(LogIndex(70_000)) };
     hold_in(formats::INBOXES, "inbox-routes-request", &[("while loading", request)]);
 }

@@ -52,6 +52,7 @@ async fn attach(node: &TestNode, group: InboxGroup, client: &str, epoch: u64) ->
         expiry_s: 3600,
         expects_import: false,
     };
+
     match soon(propose(node, group, Operation::Attach(Box::new(attach)))).await {
         Ok(Outcome::Attached(attached)) => *attached,
         other => panic!("{other:?}"),
@@ -87,6 +88,7 @@ fn message(number: u16, bytes: usize) -> Publish {
         retain: false,
         properties,
     };
+
     Publish {
         message: Arc::new(message),
         publisher: None,
@@ -126,6 +128,7 @@ async fn inbox(node: &TestNode, group: InboxGroup, client: &str) -> Vec<Arc<Mess
             node.replication.inboxes().read(group, index, vec![ask(client, from)]).await.unwrap().remove(0).unwrap();
         messages.extend(page.items.into_iter().map(|item| item.message.unwrap()));
         from = page.next;
+
         if !page.has_more {
             return messages;
         }

@@ -14,12 +14,14 @@ async fn woken(node: &TestNode, attached: &AttachResult, mut after: LogIndex) ->
         after = changed.through;
         if changed.attachments != Some(Vec::new()) {
             assert_eq!(changed.attachments, Some(vec![attached.attachment]));
+
             let ask = InboxReadRequest {
                 reader: Reader::Connection(attached.attachment),
                 from: 0,
                 max_messages: 10,
                 max_bytes: 1000,
             };
+
             return log.read(GROUP, attached.index, vec![ask]).await.unwrap().remove(0).unwrap().items.len();
         }
     }

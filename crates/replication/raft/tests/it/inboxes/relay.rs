@@ -53,10 +53,12 @@ async fn a_stalled_target_blocks_only_its_publishers_while_expiry_continues() {
     let receiver = leader(&cluster, stuck).await;
     subscriber(receiver, stuck, "s").await;
     subscriber(receiver, other, "t").await;
+
     let publisher = attach(node, GROUP, "p", 1).await;
     let second = attach(receiver, GROUP, "q", 1).await;
     receiver.treat_calls(|kind, _| (kind == Kind::InboxPropose).then_some(Fault::Refused));
     soon(try_join_all((1..=64).map(|n| accept(node, &publisher, n, (1 << 20) + 1, stuck)))).await.unwrap();
+
     let mut held = accept(node, &publisher, 65, 1, stuck);
     soon(accept(receiver, &second, 1, 1, other)).await.unwrap();
     relayed(&cluster, other).await;

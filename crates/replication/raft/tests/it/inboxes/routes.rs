@@ -102,11 +102,13 @@ async fn a_confirmed_route_is_on_every_node_and_idle_nodes_rarely_poll() {
     for node in cluster.nodes.values() {
         register(node, 0).await;
     }
+
     for (id, node) in &cluster.nodes {
         let filter = id.to_string();
         assert!(soon(subscribe(node, &filter, &filter).await).await);
         assert!(tables.iter().all(|table| table.has(&filter)));
     }
+
     // Entries that change no route. Waiting out a poll for each would take twice the time allowed.
     soon(async {
         for epoch in 1..=20 {
@@ -115,6 +117,7 @@ async fn a_confirmed_route_is_on_every_node_and_idle_nodes_rarely_poll() {
         }
     })
     .await;
+
     let calls = Arc::new(AtomicUsize::new(0));
     for node in cluster.nodes.values() {
         let calls = calls.clone();
@@ -144,6 +147,7 @@ async fn a_node_whose_replica_is_stalled_gets_its_routes_from_the_leader() {
     follow(cluster.node(4));
     register(stalled, 0).await;
     refuse_appends(stalled, GroupId::inbox_group(GROUP));
+
     for filter in ["a", "b"] {
         assert!(soon(subscribe(cluster.node(4), filter, filter).await).await);
         assert!(table.has(filter));
@@ -157,13 +161,17 @@ async fn a_subscription_waits_for_its_own_node_and_for_a_silent_one_until_it_is_
         .nodes
         .values()
         .for_each(|node| node.treat_calls(|kind, _| (kind == Kind::InboxRoutes).then_some(Fault::Refused)));
+
     follow(cluster.node(1));
     follow(cluster.node(4));
     assert!(waits(&mut subscribe(cluster.node(4), "a", "a").await).await);
+
     register(cluster.node(4), 0).await;
     cluster.node(4).stop().await;
+
     let mut known = subscribe(cluster.node(1), "b", "b").await;
     assert!(waits(&mut known).await);
+
     retire(&cluster, 4).await;
     assert!(soon(known).await);
 }
@@ -174,11 +182,14 @@ async fn a_subscription_waits_for_a_node_whose_registration_has_not_arrived_here
     follow(cluster.node(4));
     refuse_appends(cluster.node(4), GroupId::CLUSTER);
     register(cluster.node(2), 0).await;
+
     let mut known = subscribe(cluster.node(4), "a", "a").await;
     assert!(waits(&mut known).await);
+
     cluster.node(4).treat_calls(|_, _| None);
     eventually("the registration arrives", || cluster.node(4).replication.groups().is_serving(NodeId(2))).await;
     assert!(waits(&mut known).await);
+
     let table = follow(cluster.node(2));
     assert!(soon(known).await && table.has("a"));
 }
@@ -190,6 +201,7 @@ async fn a_node_catches_up_on_routes_confirmed_while_it_was_retired() {
     let ahead = cluster.node(4);
     let routes = behind.replication.inbox_routes();
     let table = follow(behind);
+
     follow(ahead);
     register(behind, 0).await;
     eventually("it has caught up", || routes.pending().is_none()).await;
@@ -197,14 +209,18 @@ async fn a_node_catches_up_on_routes_confirmed_while_it_was_retired() {
     retire(&cluster, behind.replication.groups().me().0).await;
     refuse_appends(behind, GroupId::inbox_group(GROUP));
     assert!(soon(subscribe(ahead, "a", "a").await).await);
+
     let led_by = leader(&cluster, GROUP).await;
     led_by.treat_calls(|kind, _| (kind == Kind::InboxRoutes).then_some(Fault::Refused));
     assert!(waits(&mut routes.pending().unwrap()).await, "between two terms");
+
     register(behind, 1).await;
     assert!(!soon(routes.pending().unwrap()).await, "the wait is bounded");
+
     behind.treat_calls(|_, _| None);
     eventually("it has caught up again", || routes.pending().is_none()).await;
     assert!(table.has("a"));
+
     routes.stop_serving();
     assert!(soon(routes.pending().unwrap()).await, "a drained node may spread wills and events");
 }
@@ -217,6 +233,7 @@ async fn a_node_that_missed_group_creation_before_registering_acknowledges_nothi
     follow(cluster.node(1));
     follow(cluster.node(4));
     assert!(routes.pending().is_none());
+
     register(cluster.node(4), 0).await;
     assert!(waits(&mut routes.pending().unwrap()).await);
     assert!(waits(&mut subscribe(cluster.node(1), "a", "a").await).await);

@@ -42,6 +42,7 @@ async fn a_batch_at_a_silent_leader_goes_to_its_successor_before_the_call_times_
     let nodes = [follower(&cluster, GROUP), without_replica(&cluster, GROUP)];
     soon(try_join_all(nodes.map(|node| publish(node, GROUP, 0, 1)))).await.unwrap();
     leader.treat_calls(|kind, _| matches!(kind, Kind::InboxPropose | Kind::ReadPoint).then_some(Fault::NeverAnswered));
+
     let sent = timeout(Duration::from_millis(1950), try_join_all(nodes.map(|node| publish(node, GROUP, 1, 1))));
     leader.replication.resign_leadership().await;
     sent.await.unwrap().unwrap();
@@ -64,6 +65,7 @@ async fn a_full_lane_frees_capacity_on_a_response_or_the_end_of_its_incarnation(
     let leader = leader(&cluster, GROUP).await;
     let node = without_replica(&cluster, GROUP);
     let log = node.replication.inboxes();
+
     let large = Operation::Publish(message(0, 1 << 20));
     let fill = || {
         leader.treat_calls(|kind, _| (kind == Kind::InboxPropose).then_some(Fault::Refused));
@@ -73,9 +75,11 @@ async fn a_full_lane_frees_capacity_on_a_response_or_the_end_of_its_incarnation(
             .count()
     };
     assert_eq!(fill(), 64);
+
     let mut room = log.wait_for_capacity(GROUP).unwrap();
     assert!(!log.wait_until_idle(Duration::from_millis(50)).await);
     assert!((&mut room).now_or_never().is_none());
+
     leader.treat_calls(|_, _| None);
     soon(room).await;
 
@@ -116,6 +120,7 @@ async fn a_retired_incarnation_loses_its_connections_and_the_next_one_is_served(
 async fn the_leader_sets_its_limits_and_reports_what_is_kept_and_dropped() {
     LazyLock::force(&METRICS);
     let shows = |line: &str| METRICS.render().lines().any(|found| found == line);
+
     // No other test of this process has this group, or fills an inbox.
     let cluster = Cluster::with_inboxes(1, 7, 1).await;
     let group = InboxGroup(6);
@@ -123,6 +128,7 @@ async fn the_leader_sets_its_limits_and_reports_what_is_kept_and_dropped() {
     let progress = Progress { attachment: subscriber(node, group, "s").await.attachment, ..Progress::default() };
     soon(propose(node, group, Operation::Detach { progress, sent_below: 0, expiry_s: 3600 })).await.unwrap();
     soon(try_join_all((0..INBOX_LIMITS.messages + 3).map(|_| publish(node, group, 0, 1)))).await.unwrap();
+
     for line in [
         r#"rollcall_inbox_sessions{group="inboxes-6"} 1"#,
         r#"rollcall_inbox_messages{group="inboxes-6"} 5000"#,
@@ -130,6 +136,7 @@ async fn the_leader_sets_its_limits_and_reports_what_is_kept_and_dropped() {
     ] {
         eventually(line, || shows(line)).await;
     }
+
     node.stop().await;
     assert!(shows(r#"rollcall_inbox_messages{group="inboxes-6"} 0"#));
 }

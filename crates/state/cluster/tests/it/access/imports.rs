@@ -39,6 +39,7 @@ fn upgrade(names: &[&str]) -> ClusterChange {
             scram_keys: Some(keys.clone()),
         },
     };
+
     ClusterChange::UpgradeHashes(names.iter().map(upgrade).collect())
 }
 
@@ -102,9 +103,11 @@ fn imports_upgrades_and_restored_foreign_hashes_need_format_7() {
         assert_eq!((change.format_version(), cluster.always(1, change)), (7, older.clone()));
     }
     assert_eq!((upgrade(&["a"]).format_version(), cluster.apply(upgrade(&["a"]))), (7, older.clone()));
+
     let backup = BackupId([7; 16]);
     let begin = RestoreStep::Begin { backup, partitions: 1, by: by("root"), attempt: 1 };
     cluster.apply(ClusterChange::Restore(Box::new(begin)));
+
     let user = User { username: "a".to_owned(), password_hash: foreign(), role: Role::Client };
     let accounts = RestoreStep::Accounts { backup, number: 0, items: vec![RestoredItem::User(user)] };
     assert_eq!(cluster.apply(ClusterChange::Restore(Box::new(accounts))), older);
@@ -130,10 +133,13 @@ fn a_policy_set_is_stored_as_a_whole_in_a_defined_position() {
         assert_eq!(order(&cluster), ["m-2", "m-1", "own", "default_policy"]);
     }
     assert_eq!(cluster.always(5, policies(&many[1..], None, true)), ClusterOutcome::Done);
+
     cluster.always(6, policies(&["m-3"], None, true));
     assert_eq!(order(&cluster), ["m-3", "own", "default_policy"]);
+
     cluster.always(7, policies(&["m-3"], Some(1), true));
     assert_eq!(order(&cluster), ["own", "m-3", "default_policy"]);
+
     cluster.always(8, policies(&[], None, true));
     cluster.always(9, policies(&["m-4"], None, false));
     assert_eq!(order(&cluster), ["own", "m-4", "default_policy"]);
@@ -151,8 +157,10 @@ fn a_policy_set_is_stored_from_format_8_on_and_keeps_its_bytes() {
     let change = ManagedChange::SetPolicies(PolicySet { policies, position: Some(0) });
     let mut cluster = with_format_7();
     assert_eq!(cluster.always(1, change.clone()), refused(ClusterRefusal::OlderMembers));
+
     cluster.apply(ClusterChange::AdoptFormat { version: 8, asked: [NodeId(1)].into() });
     assert_eq!(cluster.always(2, change.clone()), ClusterOutcome::Done);
     assert_eq!(cluster.always(3, change.clone()), ClusterOutcome::Unchanged);
+
     hold_in(8, "policy-set", &[("two policies", change)]);
 }

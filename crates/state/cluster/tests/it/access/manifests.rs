@@ -74,10 +74,12 @@ fn the_changes_need_format_8_and_keep_their_bytes() {
 fn repeated_dry_runs_do_not_displace_a_change_from_the_audit_log() {
     let mut cluster = in_format_8();
     cluster.always(1, policies("a"));
+
     let note = ManagedChange::Note { deed: AuditAction::CompareSecrets, object: "a".into(), detail: String::new() };
     for request in 2..=1_100 {
         cluster.always(request, note.clone());
     }
+
     let log = cluster.state.access().audit();
     assert_eq!((log.len(), log[0].action.as_str(), log[999].request), (1_000, "replace_policies", 1_100));
 }

@@ -86,6 +86,7 @@ impl Cluster {
             directory: crate::notation::directory(1),
             addresses: NodeAddresses::default(),
         };
+
         let founding = ClusterBootstrap {
             cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
             name: "main".to_owned(),
@@ -98,6 +99,7 @@ impl Cluster {
             policies,
             offline_record_keep_s: 60,
         };
+
         let mut cluster = Cluster { state: ClusterState::default(), index: 0, at: 1_000 };
         cluster.apply(ClusterChange::Form(Box::new(founding)));
         cluster
@@ -147,6 +149,7 @@ fn a_change_applies_only_if_its_precondition_holds() {
         assert_eq!(cluster.ask(request, condition, change), expected, "{what}");
         cluster.at += 1;
     }
+
     assert_eq!(cluster.state.user("dev").unwrap().role, Role::Operator);
     assert_eq!(cluster.state.access().audit().len(), 3, "what was refused or changed nothing is not recorded");
 }
@@ -189,9 +192,11 @@ fn a_new_policy_is_inserted_before_the_default_policy() {
     cluster.always(2, put("open", Effect::Allow));
     assert_eq!(names(&cluster), ["closed", "open", "default_policy"]);
     assert!(!may_publish(&cluster));
+
     // Beyond the end means the end.
     cluster.always(3, ManagedChange::MovePolicy { name: "closed".to_owned(), to: 9 });
     assert_eq!(names(&cluster), ["open", "default_policy", "closed"]);
+
     cluster.always(4, put("last", Effect::Deny));
     assert_eq!(names(&cluster), ["open", "default_policy", "closed", "last"], "somebody wants it so");
 }
@@ -200,10 +205,12 @@ fn a_new_policy_is_inserted_before_the_default_policy() {
 fn a_cluster_that_predates_the_stored_default_policy_keeps_its_permissions() {
     let mut cluster = Cluster::new();
     assert!(may_publish(&cluster));
+
     // What is proposed before the first deletion.
     cluster.always(1, ManagedChange::PutPolicy(Box::new(policy("open", Effect::Allow))));
     assert_eq!(cluster.apply(ClusterChange::PutPolicy(Box::new(Policy::end_of_list()))), ClusterOutcome::Done);
     assert_eq!(names(&cluster), ["open"]);
+
     cluster.always(2, ManagedChange::DeletePolicy { name: "open".to_owned() });
     assert!(!may_publish(&cluster));
 }
@@ -215,16 +222,20 @@ fn adding_a_user_triggers_no_recheck() {
     let before = rights(&cluster);
     let authority = ManagedChange::RegisterAuthority { id: "a1".to_owned(), authority: Box::new(authority()) };
     assert_eq!(cluster.always(1, authority), ClusterOutcome::Done);
+
     let with_authority = rights(&cluster);
     assert!(with_authority > before, "listeners take its clients from now on");
+
     for (state, id) in [(CertificateState::Active, "c1"), (CertificateState::PendingActivation, "c2")] {
         let change =
             ClusterChange::RegisterCertificate { id: id.to_owned(), certificate: Box::new(certificate(state)) };
         assert_eq!(cluster.apply(change), ClusterOutcome::Done);
     }
+
     cluster.always(2, ManagedChange::PutUser(user("dev", Role::Client)));
     cluster.always(3, ManagedChange::AddToken(Box::new(token("t1", None))));
     assert_eq!(rights(&cluster), with_authority);
+
     let mut last = with_authority;
     for (request, change) in [
         (4, ManagedChange::SetCertificateState { id: "c1".to_owned(), state: CertificateState::Inactive }),
@@ -249,11 +260,13 @@ fn a_repeated_change_is_deduplicated_by_its_id() {
     assert_eq!(cluster.always(2, delete()), ClusterOutcome::Done);
     assert_eq!(cluster.always(2, delete()), ClusterOutcome::Done, "the same proposal");
     assert_eq!(cluster.always(3, delete()), refused(ClusterRefusal::UnknownUser), "another one");
+
     let tagged = Condition::Tagged(vec![user("root", Role::Admin).tag()]);
     let password = || ManagedChange::SetUserPassword {
         username: "root".to_owned(),
         password_hash: PasswordHash("$argon2id$new".to_owned()),
     };
+
     assert_eq!(cluster.ask(4, tagged.clone(), password()), ClusterOutcome::Done);
     assert_eq!(cluster.ask(4, tagged.clone(), password()), ClusterOutcome::Done);
     assert_eq!(cluster.ask(5, tagged, password()), refused(ClusterRefusal::ConditionFailed));
@@ -267,6 +280,7 @@ fn audit_records_have_actor_and_time_but_no_secrets() {
         client_id: Some("x".to_owned()),
         ..serde_json::from_str(r#"{"name":"p","effect":"allow","actions":["pub"],"resources":["a"]}"#).unwrap()
     };
+
     let named = |name: &str| name.to_owned();
     let changes = [
         (ManagedChange::PutUser(user("dev", Role::Client)), "put_user", "dev", "role client"),
@@ -297,18 +311,22 @@ fn audit_records_have_actor_and_time_but_no_secrets() {
         ),
         (ManagedChange::Leave { node: NodeId(1) }, "leave", "1", ""),
     ];
+
     let mut number = 0;
     for (change, action, object, detail) in changes {
         let shown = format!("{change:?}");
         assert!(!shown.contains("$argon2") && !shown.contains("$secret") && !shown.contains("7, 7"), "{shown}");
+
         cluster.at += 500;
         let outcome = cluster.always(100 + number, change);
         if action == "leave" {
             assert_eq!(outcome, refused(ClusterRefusal::LastMember));
             continue;
         }
+
         assert_eq!(outcome, ClusterOutcome::Done, "{action}");
         number += 1;
+
         let record = cluster.state.access().audit().back().unwrap();
         assert_eq!((record.number, record.at, &record.by), (number, WallTime::from_unix_ms(cluster.at), &by("root")));
         assert_eq!((record.action.as_str(), record.object.as_str(), record.detail.as_str()), (action, object, detail));
@@ -339,6 +357,7 @@ fn an_audit_note_changes_only_the_audit_log_and_is_truncated() {
     let note = ManagedChange::Note { deed: AuditAction::KickClient, object: long.clone(), detail: long.clone() };
     assert_eq!(cluster.always(1, note.clone()), ClusterOutcome::Done);
     assert_eq!(cluster.always(1, note), ClusterOutcome::Done, "proposed once more");
+
     let record = cluster.state.access().audit().back().unwrap().clone();
     assert_eq!((record.object.len(), record.detail.as_str()), (NOTE_BYTES_MAX - 1, &long[..NOTE_BYTES_MAX - 1]));
     assert_eq!(cluster.state.access().audit().len(), 1);
@@ -352,21 +371,25 @@ fn a_drain_needs_another_serving_member_and_lasts_until_undone_or_removal() {
     let drain = |node, drain| ManagedChange::Drain { node: NodeId(node), drain };
     assert_eq!(cluster.always(1, drain(1, true)), refused(ClusterRefusal::LastMember), "nobody would serve");
     assert_eq!(cluster.always(2, drain(2, true)), refused(ClusterRefusal::UnknownMember { node: NodeId(2) }));
+
     let name = NodeName("n2".to_owned());
     let directory = crate::notation::directory(2);
     let addresses = NodeAddresses::default;
     cluster.apply(ClusterChange::AddMember { name, directory, addresses: addresses() });
     assert_eq!(cluster.always(3, drain(1, true)), refused(ClusterRefusal::LastMember), "it has no incarnation yet");
+
     let after = Incarnation(0);
     let register = ClusterChange::RegisterIncarnation { node: NodeId(2), directory, addresses: addresses(), after };
     assert_eq!(cluster.apply(register), ClusterOutcome::Registered { incarnation: Incarnation(1) });
     assert_eq!(cluster.always(4, drain(1, true)), ClusterOutcome::Done);
     assert_eq!(cluster.always(5, drain(1, true)), ClusterOutcome::Unchanged);
+
     assert!(cluster.state.is_draining(NodeId(1)) && !cluster.state.is_draining(NodeId(2)));
     assert_eq!(cluster.always(6, drain(2, true)), refused(ClusterRefusal::LastMember), "the other one is drained");
     assert_eq!(cluster.always(7, drain(1, false)), ClusterOutcome::Done);
     assert_eq!(cluster.always(8, drain(1, false)), ClusterOutcome::Unchanged);
     assert!(!cluster.state.is_draining(NodeId(1)));
+
     let actions: Vec<_> = cluster.state.access().audit().iter().map(|record| record.action.as_str()).collect();
     assert_eq!(actions, ["drain", "undrain"]);
 }
@@ -379,6 +402,7 @@ fn the_audit_log_is_bounded_and_its_sequence_keeps_increasing() {
         let role = if request % 2 == 0 { Role::Client } else { Role::Viewer };
         assert_eq!(cluster.always(request, ManagedChange::PutUser(user("dev", role))), ClusterOutcome::Done);
     }
+
     let audit = cluster.state.access().audit();
     let numbers = (audit.front().unwrap().number, audit.back().unwrap().number);
     assert_eq!((audit.len(), numbers), (AUDIT_RECORDS_MAX, (11, most + 10)));
@@ -390,12 +414,15 @@ fn expired_entries_are_removed_by_any_later_change() {
     cluster.always(1, ManagedChange::PutBlockRule(Box::new(block("short", Some(5_000)))));
     cluster.always(2, ManagedChange::PutBlockRule(Box::new(block("long", None))));
     cluster.always(3, ManagedChange::AddToken(Box::new(token("short", Some(6_000)))));
+
     let revision = cluster.state.access_revision();
     cluster.at = 4_999;
     cluster.apply(ClusterChange::MovePolicy { name: "none".to_owned(), to: 0 });
     assert_eq!((cluster.state.access().block_rules().len(), cluster.state.access_revision()), (2, revision));
+
     cluster.at = 6_000;
     cluster.apply(ClusterChange::MovePolicy { name: "none".to_owned(), to: 0 });
+
     let access = cluster.state.access();
     assert!(access.block_rules().keys().eq(["long"]) && access.tokens().is_empty());
     assert!(cluster.state.access_revision() > revision);
@@ -405,12 +432,14 @@ fn expired_entries_are_removed_by_any_later_change() {
 fn the_last_administrator_cannot_be_removed_or_demoted() {
     let mut cluster = Cluster::new();
     let last = || refused(ClusterRefusal::LastAdmin);
+
     let root = || "root".to_owned();
     assert_eq!(cluster.always(1, ManagedChange::DeleteUser { username: root() }), last());
     assert_eq!(cluster.always(2, ManagedChange::SetUserRole { username: root(), role: Role::Operator }), last());
     assert_eq!(cluster.always(3, ManagedChange::PutUser(user("root", Role::Client))), last());
     assert_eq!(cluster.always(4, ManagedChange::PutUser(user("second", Role::Admin))), ClusterOutcome::Done);
     assert_eq!(cluster.always(5, ManagedChange::DeleteUser { username: root() }), ClusterOutcome::Done);
+
     let unknown = ManagedChange::SetUserRole { username: root(), role: Role::Admin };
     assert_eq!(cluster.always(6, unknown), refused(ClusterRefusal::UnknownUser));
 }
@@ -423,9 +452,11 @@ fn tokens_are_added_once() {
     assert_eq!(cluster.always(1, add("a")), ClusterOutcome::Done);
     assert_eq!(cluster.always(2, add("a")), ClusterOutcome::Unchanged);
     assert_eq!(cluster.always(3, add("b")), refused(ClusterRefusal::ConditionFailed), "somebody else's");
+
     let delete = || ManagedChange::DeleteToken { id: "t".to_owned() };
     assert_eq!(cluster.always(4, delete()), ClusterOutcome::Done);
     assert_eq!(cluster.always(5, delete()), refused(ClusterRefusal::UnknownToken));
+
     let block_rule = ManagedChange::DeleteBlockRule { name: "b".to_owned() };
     assert_eq!(cluster.always(6, block_rule), refused(ClusterRefusal::UnknownBlockRule));
 }
@@ -439,22 +470,27 @@ fn scram_keys_are_removed_when_their_password_changes() {
         password_hash: PasswordHash(password_hash.to_owned()),
         keys: keys.clone(),
     };
+
     let stored = user("root", Role::Admin).password_hash;
     assert_eq!(cluster.always(1, set("$another")), refused(ClusterRefusal::ConditionFailed));
+
     let revision = cluster.state.access_revision();
     assert_eq!(cluster.always(2, set(&stored)), ClusterOutcome::Done);
     assert_eq!(cluster.state.access().scram_keys("root"), Some(&keys));
     assert!(cluster.state.access_revision() > revision);
     assert_eq!(cluster.always(3, set(&stored)), ClusterOutcome::Unchanged);
+
     // Another role leaves them, another password does not.
     let role = ManagedChange::PutUser(User { role: Role::Admin, ..user("root", Role::Admin) });
     assert_eq!(cluster.always(4, role), ClusterOutcome::Unchanged);
     assert!(cluster.state.access().scram_keys("root").is_some());
+
     let password =
         ManagedChange::SetUserPassword { username: "root".to_owned(), password_hash: PasswordHash("$new".to_owned()) };
     assert_eq!(cluster.always(5, password), ClusterOutcome::Done);
     assert_eq!(cluster.state.access().scram_keys("root"), None);
     assert_eq!(cluster.always(6, ManagedChange::PutUser(user("dev", Role::Client))), ClusterOutcome::Done);
+
     let of_dev = ManagedChange::SetScramKeys { username: "dev".to_owned(), password_hash: PasswordHash(stored), keys };
     assert_eq!(cluster.always(7, of_dev.clone()), ClusterOutcome::Done);
     assert_eq!(cluster.always(8, ManagedChange::DeleteUser { username: "dev".to_owned() }), ClusterOutcome::Done);

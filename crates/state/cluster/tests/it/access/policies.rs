@@ -25,6 +25,7 @@ fn the_first_match_decides_and_none_means_the_default() {
         rule("no-secrets", Effect::Deny, &[Action::Pub, Action::Sub], &["secret/*"]),
         rule("home", Effect::Allow, &[Action::Pub, Action::Sub], &["home/*", "secret/*"]),
     ];
+
     let compiled = CompiledPolicies::new(&policies, Effect::Deny);
     let decide = |action, topic| compiled.decide(&request(action, topic));
     assert_eq!(
@@ -34,6 +35,7 @@ fn the_first_match_decides_and_none_means_the_default() {
     assert_eq!(decide(Action::Sub, "#"), Decision { allowed: false, by: DecidedBy::Policy, rule: Some("no-secrets") });
     assert_eq!(decide(Action::Sub, "home/#"), Decision { allowed: true, by: DecidedBy::Policy, rule: Some("home") });
     assert_eq!(decide(Action::Connect, ""), Decision { allowed: false, by: DecidedBy::Default, rule: None });
+
     let open = CompiledPolicies::new(&policies, Effect::Allow);
     assert_eq!(
         open.decide(&request(Action::Connect, "")),
@@ -49,15 +51,19 @@ fn conditions_narrow_a_rule() {
         change(&mut request);
         allowed(&[policy], &request)
     };
+
     let sensors = Policy { client_id: Some("sensor*".to_owned()), ..everything.clone() };
     assert!(!publish(sensors.clone(), |_| {}));
     assert!(publish(sensors, |request| request.client_id = Some("sensor7")));
+
     let own = Policy { client_id: Some("${Username}-*".to_owned()), ..everything.clone() };
     assert!(publish(own.clone(), |request| request.client_id = Some("u1-7")));
     assert!(!publish(own, |request| request.client_id = Some("u2-7")));
+
     let nearby = Policy { ip: Some("10.0.0.0/8".to_owned()), ..everything.clone() };
     assert!(!publish(nearby.clone(), |_| {}));
     assert!(publish(nearby, |request| request.ip = IpAddr::from([10, 1, 1, 1])));
+
     let careful = Policy { qos: vec![1], retain: RetainCondition::NotRetained, ..everything };
     assert!(!publish(careful.clone(), |_| {}));
     assert!(publish(careful.clone(), |request| request.qos = QoS::AtLeastOnce));
@@ -82,12 +88,14 @@ fn without_policies(compiled: &CompiledPolicies) {
             "{topic}"
         );
     }
+
     for filter in
         ["$events/#", "$events/client_connected", "$SYS/#", "$SYS/+/x", "$share/g/$events/#", "$rollcall-alerts/#"]
     {
         assert!(!decide(Role::Client, Action::Sub, filter).allowed, "{filter}");
         assert!(decide(Role::Viewer, Action::Sub, filter).allowed, "{filter}");
     }
+
     assert_eq!(compiled.compile_errors(), []);
     assert!(connects_as_anyone(compiled, IpAddr::from([10, 0, 0, 1])));
 }
@@ -129,18 +137,23 @@ fn a_connect_without_a_client_id_matches_any_rule_that_could_allow_it() {
         let compiled = CompiledPolicies::new(policies, default);
         connects_as_anyone(&compiled, IpAddr::from([127, 0, 0, 1]))
     };
+
     assert!(may(&[allow()], Effect::Deny));
     assert!(may(&[with_id(allow()), deny()], Effect::Deny), "some id could connect");
     assert!(!may(&[deny(), with_id(allow())], Effect::Allow), "no id could");
     assert!(may(&[with_id(deny()), allow()], Effect::Deny), "a denial of some ids is no denial of all");
     assert!(!may(&[with_id(deny())], Effect::Deny));
     assert!(may(&[with_id(deny())], Effect::Allow));
+
     let any_id = Policy { client_id: Some("*".to_owned()), ..deny() };
     assert!(!may(&[any_id, allow()], Effect::Allow), "a star needs no client id");
+
     let other_account = Policy { username: Some("u2".to_owned()), ..allow() };
     assert!(!may(&[other_account], Effect::Deny));
+
     let elsewhere = Policy { ip: Some("10.0.0.0/8".to_owned()), ..allow() };
     assert!(!may(&[elsewhere], Effect::Deny));
+
     let own_id = Policy { username: Some("${ClientId}".to_owned()), ..allow() };
     assert!(!may(&[own_id], Effect::Deny), "nobody can say whether the account is the client id");
 }
@@ -165,8 +178,10 @@ fn a_policy_is_checked_before_it_is_proposed() {
     assert_eq!(Policy { actions: Vec::new(), ..good.clone() }.validate(), Err(PolicyError::NoAction));
     assert_eq!(Policy { qos: vec![3], ..good.clone() }.validate(), Err(PolicyError::InvalidQos(3)));
     assert_eq!(Policy { qos: Vec::new(), ..good.clone() }.validate(), Err(PolicyError::NoQos));
+
     let resources = vec!["a+".to_owned()];
     assert_eq!(Policy { resources, ..good.clone() }.validate(), Err(PolicyError::MisplacedWildcard("a+".to_owned())));
+
     let ip = Some("lab".to_owned());
     assert_eq!(Policy { ip, ..good }.validate(), Err(PolicyError::InvalidAddress("lab".to_owned())));
 }
@@ -201,6 +216,7 @@ fn naive(policies: &[Policy], default: Effect, request: &AccessRequest<'_>) -> b
                     && (policy.resources.is_empty()
                         || policy.resources.iter().any(|pattern| naive_glob(pattern, request.resource)))))
     });
+
     first.map_or(default, |policy| policy.effect) == Effect::Allow
 }
 
@@ -254,6 +270,7 @@ proptest! {
             retain,
             ..request(action, &resource)
         };
+
         let decided = CompiledPolicies::new(&policies, default).decide(&asked).allowed;
         prop_assert_eq!(decided, naive(&policies, default, &asked));
     }

@@ -55,6 +55,7 @@ fn a_decision_allocates_nothing() {
         ] {
             let mut decided = None;
             let measured = allocation_counter::measure(|| decided = Some(compiled.decide(&asked)));
+
             // As whichever client, the first policy of some client is enough.
             let as_anyone = asked.client_id.is_none() && shape.starts_with("of client");
             let expected = if as_anyone { "p0" } else { "last" };
@@ -72,6 +73,7 @@ fn a_decision_allocates_nothing() {
 fn decision_cost_with_a_thousand_policies() {
     // What is not optimized is measured for the sake of the test alone.
     const ROUNDS: u32 = if cfg!(debug_assertions) { 20 } else { 20_000 };
+
     for (shape, compiled) in shapes() {
         for (what, asked) in [
             ("connect", request(Action::Connect, "")),

@@ -18,6 +18,7 @@ fn policy_sources_are_evaluated_in_order() {
         rule("no-own", Effect::Deny, &[Action::Pub], &["own/denied"]),
         rule("home", Effect::Allow, &[Action::Connect, Action::Pub, Action::Sub], &["home/#", "own/+"]),
     ];
+
     let stored = CompiledPolicies::new(&policies, Effect::Deny);
     let none = CompiledPolicies::new(&[], Effect::Deny);
     let own = claims(
@@ -26,9 +27,12 @@ fn policy_sources_are_evaluated_in_order() {
             {"permission":"deny","action":"connect"}]"#,
     )
     .unwrap();
+
     type Ask = (Action, &'static str);
+
     type Case<'a> =
         (&'static str, &'a CompiledPolicies, bool, Option<&'a CredentialRules>, Ask, bool, DecidedBy, Option<&'a str>);
+
     let publish = Action::Pub;
     let subscribe = Action::Sub;
     let connect = Action::Connect;
@@ -105,11 +109,13 @@ fn policy_sources_are_evaluated_in_order() {
             Some("acl[2]"),
         ),
     ];
+
     for (what, policies, superuser, own_rules, (action, resource), allowed, by, name) in cases {
         let decision =
             policies.decide(&AccessRequest { superuser, credential_rules: own_rules, ..request(action, resource) });
         assert_eq!((decision.allowed, decision.by, decision.rule), (allowed, by, name), "{what}");
     }
+
     let at_qos_1 = AccessRequest {
         credential_rules: Some(&own),
         qos: rollcall_types::QoS::AtLeastOnce,
@@ -118,6 +124,7 @@ fn policy_sources_are_evaluated_in_order() {
     assert_eq!(stored.decide(&at_qos_1).rule, Some("acl[1]"));
     assert!(!stored.decide(&AccessRequest { client_id: Some("c2"), ..at_qos_1 }).allowed, "another client's");
     assert!(!stored.decide(&AccessRequest { retain: true, ..at_qos_1 }).allowed, "retained");
+
     let as_anyone = AccessRequest { client_id: None, credential_rules: Some(&own), ..request(Action::Connect, "") };
     assert_eq!(none.decide(&as_anyone).by, DecidedBy::CredentialRules);
 }
@@ -137,6 +144,7 @@ fn an_acl_claim_that_cannot_be_used_is_refused_as_a_whole() {
         let refused = claims(json).unwrap_err();
         assert!(refused.contains(expected), "{json}: {refused}");
     }
+
     assert!(
         claims(
             r#"[{"permission":"allow","action":"sub","topic":"a","qos":1},{"permission":"deny","action":"connect"}]"#
@@ -154,6 +162,7 @@ fn a_field_that_a_proxy_hides_matches_anything_in_a_deny_and_nothing_in_an_allow
         let asked = AccessRequest { certificate: Some(certificate), ..request(Action::Sub, filter) };
         compiled.decide(&asked).by == DecidedBy::Policy
     };
+
     for effect in [Effect::Allow, Effect::Deny] {
         let on = |resource: &str| rule("r", effect, &[Action::Sub], &[resource]);
         for field in ["Organization", "SerialNumber.substring(1)"] {
@@ -170,6 +179,7 @@ fn a_field_that_a_proxy_hides_matches_anything_in_a_deny_and_nothing_in_an_allow
                 assert!(!matches(&policy, "down/acme/1/key", &proxied));
             }
         }
+
         let by_name = on("up/${Certificate.Subject.CommonName}");
         assert!(matches(&by_name, "up/VIN7", &proxied) && !matches(&by_name, "up/VIN8", &proxied));
     }
@@ -182,10 +192,12 @@ fn variables_expand_to_request_attributes() {
         organization: Some("acme".into()),
         ..CertificateFields::default()
     };
+
     let with = |resource: &str, topic: &str, certificate: Option<&CertificateFields>| {
         let policies = [rule("r", Effect::Allow, &[Action::Pub, Action::Sub], &[resource])];
         let compiled = CompiledPolicies::new(&policies, Effect::Deny);
         assert_eq!(compiled.compile_errors(), []);
+
         let asked = |action| AccessRequest {
             client_id: Some("dev-VIN7"),
             username: "u1",
@@ -195,8 +207,10 @@ fn variables_expand_to_request_attributes() {
         let publish = compiled.decide(&asked(Action::Pub));
         let subscribe = compiled.decide(&asked(Action::Sub));
         assert_eq!(publish.allowed, subscribe.allowed, "{resource} {topic}");
+
         publish.allowed
     };
+
     for (resource, topic, has_certificate, allowed) in [
         ("up/${ClientId}/+", "up/dev-VIN7/x", false, true),
         ("up/${clientId.substring(4)}/+", "up/VIN7/x", false, true),
@@ -211,6 +225,7 @@ fn variables_expand_to_request_attributes() {
     ] {
         assert_eq!(with(resource, topic, has_certificate.then_some(&certificate)), allowed, "{resource} {topic}");
     }
+
     // A denial with a variable that has no value denies nothing, a filter with wildcards included.
     let deny = rule("d", Effect::Deny, &[Action::Sub], &["up/${Certificate.Subject.CommonName}"]);
     let all = rule("a", Effect::Allow, &[Action::Sub], &[]);
@@ -218,15 +233,18 @@ fn variables_expand_to_request_attributes() {
     let subscribe = request(Action::Sub, "up/+");
     assert!(compiled.decide(&subscribe).allowed);
     assert!(!compiled.decide(&AccessRequest { certificate: Some(&certificate), ..subscribe }).allowed);
+
     let bound = Policy {
         client_id: Some("${Certificate.Subject.CommonName}".to_owned()),
         ..rule("bound", Effect::Allow, &[Action::Connect], &[])
     };
+
     let compiled = CompiledPolicies::new(&[bound], Effect::Deny);
     let connect =
         AccessRequest { client_id: Some("VIN7"), certificate: Some(&certificate), ..request(Action::Connect, "") };
     assert!(compiled.decide(&connect).allowed);
     assert!(!compiled.decide(&AccessRequest { client_id: Some("VIN8"), ..connect }).allowed);
+
     let unknown = rule("r", Effect::Allow, &[Action::Pub], &["${Certificate.Issuer}"]);
     assert!(matches!(unknown.validate(), Err(PolicyError::UnknownVariable(_))));
 }
@@ -240,6 +258,7 @@ fn eq_matches_only_the_same_text_and_an_allow_list_denies_the_rest() {
             {"permission":"allow","action":"sub","topic":"t/+"}]"#,
     )
     .unwrap();
+
     for (rules, filter, allowed) in [
         (&allow_list, "t/#", true),
         (&allow_list, "both/a", true),

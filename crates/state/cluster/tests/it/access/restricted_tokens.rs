@@ -38,12 +38,14 @@ fn format_8_neither_stores_nor_decodes_a_restricted_token() {
     for role in [Role::Client, Role::Viewer, Role::Operator, Role::Admin] {
         assert_eq!(decode_old(&postcard::to_allocvec(&ApiToken { role, ..token("t", None) }).unwrap()), Some(role));
     }
+
     let grants: [&[u8]; 2] = [&[4, 1, 1, 9, 1, 1, 1, b'f', 0], &[4, 1, 0, 0, 1, 1, b'n', 1, b'p', 1, b's']];
     for (token, grant) in [restricted(), session(0)].into_iter().zip(grants) {
         let bytes = postcard::to_allocvec(&token).unwrap();
         assert!(bytes[1 + token.id.len() + token.secret_hash.len()..].starts_with(grant), "{bytes:?}");
         assert_eq!(postcard::from_bytes::<ApiToken>(&bytes).unwrap(), token);
         assert_eq!(decode_old(&bytes), None);
+
         let items = vec![RestoredItem::Token(token.clone())];
         assert_eq!(RestoreStep::Accounts { backup: BackupId([7; 16]), number: 0, items }.format_version(), 9);
         assert_eq!(with_format(8).always(1, add(token)), refused(ClusterRefusal::OlderMembers));
@@ -57,8 +59,10 @@ fn a_token_does_not_inherit_a_recreated_fleet() {
     let content = ResourceContent { body: ResourceBody("{}".into()), uses: BTreeSet::new(), format: 8 };
     let put = ManagedChange::PutResource(Box::new(ResourcePut { key: key.clone(), content, count_max: 1 }));
     assert_eq!(cluster.always(1, add(restricted())), refused(ClusterRefusal::UsedResourceMissing { key: key.clone() }));
+
     cluster.always(2, put.clone());
     assert_eq!(cluster.always(3, add(restricted())), ClusterOutcome::Done);
+
     let revision = cluster.state.permissions_revision();
     cluster.always(4, ManagedChange::DeleteResource(key));
     assert_eq!(cluster.always(5, put), ClusterOutcome::Done);
@@ -74,6 +78,7 @@ fn sessions_have_limits_of_their_own() {
     for (request, token) in (1..).zip(all) {
         assert_eq!(cluster.always(request, add(token)), ClusterOutcome::Done);
     }
+
     let stored = cluster.state.access().tokens();
     assert_eq!((stored.len(), stored.contains_key("s0")), (TOKENS_MAX + SIGN_INS_PER_PERSON_MAX, false));
 }

@@ -49,10 +49,12 @@ fn an_older_list_never_replaces_a_newer_one() {
         let mut cluster = with_list(&older);
         let revision = cluster.state.permissions_revision();
         assert_eq!(cluster.always(2, put(&newer, Some(&older))), ClusterOutcome::Done);
+
         for base in [None, Some(&newer)] {
             assert_eq!(cluster.always(3, put(&older, base)), refused(ClusterRefusal::OlderRevocationList));
             assert_eq!(cluster.always(4, put(&newer, base)), ClusterOutcome::Unchanged);
         }
+
         assert_eq!(cluster.state.revocation_lists().get("a"), Some(&newer));
         assert_eq!(cluster.state.permissions_revision(), revision + 1);
     }
@@ -81,6 +83,7 @@ fn a_large_list_is_logged_once_shared_between_copies_and_limited() {
     assert!(allocation_counter::measure(|| drop(cluster.state.clone())).bytes_total < 100_000);
     assert_eq!(cluster.always(2, update.clone()), ClusterOutcome::Done);
     assert_eq!(cluster.always(3, update), refused(ClusterRefusal::ConditionFailed));
+
     for request in 4..=8_u64 {
         let expected =
             if request < 8 { ClusterOutcome::Done } else { refused(ClusterRefusal::TooMany { limit: 500_000 }) };
@@ -93,8 +96,10 @@ fn a_large_list_is_logged_once_shared_between_copies_and_limited() {
 fn lists_need_format_9_and_survive_a_snapshot_and_a_restore() {
     let one = list(Some(1), 5, 0..2);
     assert_eq!(with_format(8).always(1, put(&one, None)), refused(ClusterRefusal::OlderMembers));
+
     let old = with_list(&one).state;
     assert_eq!(ClusterState::default().with_sections(old.sections()).revocation_lists(), old.revocation_lists());
+
     let backup = BackupId([7; 16]);
     for (last, expected) in [
         (RestoreStep::Complete { backup, accounts: 1 }, Some(&one)),
@@ -108,6 +113,7 @@ fn lists_need_format_9_and_survive_a_snapshot_and_a_restore() {
         }
         assert_eq!(new.state.revocation_lists().get("a"), expected);
     }
+
     let changes = [put(&list(None, 6, 0..3), Some(&one)), ManagedChange::DeleteRevocationList { id: "a".to_owned() }];
     let section = SnapshotSection::RevocationLists(old.revocation_lists().clone());
     let stored = (changes, section, RestoredItem::RevocationList(one));

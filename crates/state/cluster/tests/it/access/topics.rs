@@ -53,6 +53,7 @@ static TOPICS: LazyLock<Vec<String>> = LazyLock::new(|| {
         all.extend(longest.iter().cloned());
         longest = longest.iter().flat_map(|topic| levels.map(|level| format!("{topic}/{level}"))).collect();
     }
+
     all.retain(|topic| !topic.is_empty());
     all
 });
@@ -62,9 +63,11 @@ fn pattern_matches(pattern: &str, topic: &str) -> bool {
     if pattern == "#" {
         return true;
     }
+
     if pattern == "/#" || pattern == "/*" {
         return topic.is_empty() || topic.starts_with('/');
     }
+
     let Some(first) = pattern.chars().next() else { return topic.is_empty() };
     let rest = &pattern[first.len_utf8()..];
     let after = |length: usize| pattern_matches(rest, &topic[length..]);
@@ -80,6 +83,7 @@ fn filter_matches(filter: &str, topic: &str) -> bool {
     if topic.starts_with('$') && filter.starts_with(['+', '#']) {
         return false;
     }
+
     let mut levels = topic.split('/');
     for wanted in filter.split('/') {
         match (wanted, levels.next()) {
@@ -89,6 +93,7 @@ fn filter_matches(filter: &str, topic: &str) -> bool {
             _ => return false,
         }
     }
+
     levels.next().is_none()
 }
 
@@ -124,6 +129,7 @@ proptest! {
         });
         let covered = matched(Effect::Allow, &resource, &filter);
         prop_assert!(whole || !covered, "{} covers {}", resource, filter);
+
         // Where a `+` follows a `*`, less may be covered than is matched.
         let exact = resource.find('*').is_none_or(|star| !resource[star..].contains('+'));
         prop_assert!(covered || !whole || !exact, "{} does not cover {}", resource, filter);

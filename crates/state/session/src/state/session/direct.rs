@@ -41,6 +41,7 @@ impl Session {
         let in_flight = self.in_flight_count();
         let was_idle = self.unacknowledged_count() == 0;
         let link = self.connection.as_deref_mut().filter(|_| !delivery.has_expired(now))?;
+
         // Each connection starts the cycle elsewhere, because the client may still acknowledge an earlier one's message.
         let direct =
             link.direct.get_or_insert_with(|| Box::new(DirectMessages { cycle: now.0, ..DirectMessages::default() }));
@@ -50,6 +51,7 @@ impl Session {
                 link.window_size.record_full(delivery.qos, now);
                 return None;
             }
+
             // Start far from the next identifiers, which the client may still hold from an earlier connection.
             let window = &self.window;
             let inbox = self.inbox.as_deref();
@@ -60,14 +62,18 @@ impl Session {
                     && window.iter().all(|one| packet_id(one.sequence) != *candidate)
                     && inbox.is_none_or(|inbox| !inbox.is_in_flight(*candidate))
             })?;
+
             direct.in_flight.insert(free, id);
             direct.cycle += 1;
             link.window_size.reserved += 1;
+
             if was_idle {
                 link.unacknowledged_since = Some(now);
             }
+
             assigned = Some(free);
         }
+
         direct.latest = Some((Arc::downgrade(&delivery.message), id));
         Some(Outgoing::Publish(OutgoingPublish::new(delivery.clone(), assigned, false, now)))
     }
@@ -96,9 +102,11 @@ impl AttachedConnection {
         let Some(id) = direct.in_flight.remove(&packet_id) else { return false };
         direct.results.push((id, result));
         self.window_size.reserved -= 1;
+
         if result != DirectResult::TooLarge {
             self.unacknowledged_since = None;
         }
+
         true
     }
 
@@ -108,6 +116,7 @@ impl AttachedConnection {
             return self.finish_direct(packet_id, DirectResult::TooLarge);
         }
         let Some(direct) = self.direct.as_deref_mut() else { return false };
+
         let message = Arc::downgrade(&publish.delivery.message);
         let Some((_, id)) = direct.latest.take_if(|(latest, _)| latest.ptr_eq(&message)) else { return false };
         direct.results.push((id, DirectResult::TooLarge));

@@ -15,15 +15,18 @@ impl Session {
             self.release_held(number);
             let Some(inbox) = &mut self.inbox else { return };
             inbox.push_unsent(number, delivery.as_ref().map(|delivery| delivery.qos));
+
             if let Some(mut delivery) = delivery {
                 // A QoS 0 message from the inbox waits as QoS 1, so that it is not evicted and counts as read ahead.
                 delivery.qos = delivery.qos.max(QoS::AtLeastOnce);
                 self.queue.offer(delivery, UNLIMITED);
             }
         }
+
         if let Some(inbox) = &mut self.inbox {
             inbox.advance_read_position(next);
         }
+
         self.release_held(next);
     }
 

@@ -27,16 +27,20 @@ impl Session {
     fn choose_outgoing(&mut self, now: BootTime) -> Option<Outgoing> {
         let link = self.connection.as_deref_mut()?;
         link.window_size.adjust(now);
+
         if let Some(answer) = link.responses.pop_front() {
             return Some(answer);
         }
+
         if self.inbox.is_some() {
             return self.next_from_inbox(now);
         }
+
         if let Some(mut again) = self.window.next_resend(&link.window_size, now) {
             link.apply_topic_alias(&mut again);
             return Some(again);
         }
+
         while let Some(next) = self.queue.front() {
             if next.qos != QoS::AtMostOnce
                 && !self.window.has_capacity(link.window_size.for_qos(next.qos))
@@ -47,20 +51,24 @@ impl Session {
                 self.is_stalled = true;
                 return None;
             }
+
             self.is_stalled = false;
             let delivery = self.queue.pop()?;
             if delivery.has_expired(now) {
                 self.expired += 1; // MQTT-3.3.2-5
                 continue;
             }
+
             if link.window_size.reserved > 0 {
                 self.window.skip_ids(|id| link.is_direct(id));
             }
+
             let packet_id = (delivery.qos != QoS::AtMostOnce).then(|| self.window.send_new(delivery.clone()));
             let mut outgoing = Outgoing::Publish(OutgoingPublish::new(delivery, packet_id, false, now));
             link.apply_topic_alias(&mut outgoing);
             return Some(outgoing);
         }
+
         None
     }
 
@@ -71,9 +79,11 @@ impl Session {
             if let Some(pubrel) = inbox.next_pubrel() {
                 return Some(pubrel);
             }
+
             let next = self.queue.front()?;
             let is_numbered = next.qos != QoS::AtMostOnce;
             let dup = is_numbered && inbox.is_next_redelivery();
+
             // Resend a QoS 2 message even if it has expired: the client may hold its identifier until PUBREL.
             if next.has_expired(now) && !(dup && next.qos == QoS::ExactlyOnce) {
                 self.queue.pop();
@@ -83,26 +93,32 @@ impl Session {
                 }
                 continue;
             }
+
             let is_stored_qos_0 = is_numbered && inbox.is_next_qos_0();
+
             // An earlier connection may have sent this message, and QoS 0 must not arrive twice.
             if is_stored_qos_0 && dup {
                 self.queue.pop();
                 inbox.skip();
                 continue;
             }
+
             if is_numbered && !is_stored_qos_0 && !inbox.has_capacity(link.window_size.for_qos(next.qos)) {
                 link.window_size.record_full(next.qos, now);
                 self.stalls += usize::from(!std::mem::replace(&mut self.is_stalled, true));
                 return None;
             }
+
             if is_numbered && inbox.awaits_report() {
                 return None;
             }
+
             let packet_id = if is_numbered && !is_stored_qos_0 {
                 Some(inbox.next_packet_id(next.qos, |id| link.is_direct(id))?)
             } else {
                 None
             };
+
             self.is_stalled = false;
             let mut delivery = self.queue.pop()?;
             if let Some(id) = packet_id {
@@ -111,6 +127,7 @@ impl Session {
                 delivery.qos = QoS::AtMostOnce;
                 inbox.send_qos_0();
             }
+
             let mut outgoing = Outgoing::Publish(OutgoingPublish::new(delivery, packet_id, dup, now));
             link.apply_topic_alias(&mut outgoing);
             return Some(outgoing);
@@ -161,9 +178,11 @@ impl Session {
         if self.connection.as_deref_mut().is_some_and(|link| link.discard_direct(publish)) {
             return;
         }
+
         if let (Some(link), Some(alias)) = (self.connection.as_deref_mut(), publish.alias) {
             link.aliases.undo_assignment(alias);
         }
+
         if let Some(packet_id) = publish.packet_id {
             match &mut self.inbox {
                 Some(inbox) => inbox.discard(packet_id),
@@ -179,9 +198,11 @@ impl Session {
         let Some(packet_id) = held_id else { return self.discard_oversized(publish) };
         let result = self.pubrec(packet_id, false);
         let Some(link) = self.connection.as_deref_mut() else { return };
+
         if let Some(alias) = publish.alias {
             link.aliases.undo_assignment(alias);
         }
+
         if let AckResult::Done(Some(pubrel)) = result {
             link.responses.push_back(pubrel);
         }

@@ -84,6 +84,7 @@ fn superseded(files: &[PathBuf], is_intact: impl Fn(&Path) -> bool) -> Vec<PathB
             covered.insert(cluster_of(file));
         }
     }
+
     found.reverse();
     found
 }
@@ -116,13 +117,16 @@ impl<'p> BackupDirectory<'p> {
                 Ok(stored) => return Ok(stored),
                 Err(error) => error,
             };
+
             let _gone = fs::remove_file(&partial);
             if !is_full {
                 return Err(failure);
             }
+
             let Some(oldest) = superseded(&self.list()?, is_intact).into_iter().next() else {
                 return Err(Failure::from_messages([failure.messages(), &[FULL_ADVICE.to_owned()]].concat()));
             };
+
             output::print_stderr(format_args!("warning: the volume is full; deleting {}", oldest.display()));
             delete(&oldest)?;
         }
@@ -134,6 +138,7 @@ impl<'p> BackupDirectory<'p> {
             failure: Failure::io(format!("cannot write to {}", self.path.display()), &error),
             is_full: is_full(&error),
         };
+
         let mut download = Download { file: create(partial).map_err(failed)?, is_full: false };
         let copied = copy_and_verify(&mut source, &mut download);
         let backup = copied.map_err(|failure| StoreError { failure, is_full: download.is_full })?;
@@ -188,6 +193,7 @@ mod tests {
         for file in &files {
             fs::write(file, "").unwrap();
         }
+
         BackupDirectory::lock(folder.path()).unwrap().prune(&files[1], 2).unwrap();
         assert_eq!(files.map(|file| file.exists()), [true, true, false, true, true]);
     }

@@ -36,6 +36,7 @@ pub fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     if let Some(directory) = &arguments.directory {
         return scheduled::run(&api, directory, arguments);
     }
+
     let failed =
         |failure: Failure| Failure::from_messages([failure.messages(), &["no backup was made".to_owned()]].concat());
     let source =
@@ -49,10 +50,12 @@ pub fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
         }
         return Ok(());
     }
+
     let path = &arguments.output;
     if path.exists() && !arguments.force {
         return Err(Failure::new(format!("{} already exists; use --force to overwrite it", path.display())));
     }
+
     let checked =
         PartialFile::create_beside(path)?.write_and_commit(|file| copy_and_verify(&mut source(&api)?, file))?;
     let sentence = format!("{}: {}", path.display(), checked.summary());
@@ -88,6 +91,7 @@ fn copy_and_verify(from: &mut impl Read, to: &mut impl Write) -> Result<Verified
     let mut reader = BackupReader::default();
     let mut header = None;
     let mut bytes = 0_u64;
+
     let mut piece = vec![0; READ_BUFFER_BYTES];
     loop {
         let read = match from.read(&mut piece) {
@@ -98,6 +102,7 @@ fn copy_and_verify(from: &mut impl Read, to: &mut impl Write) -> Result<Verified
         };
         bytes += read as u64;
         reader.push(&piece[..read]);
+
         while let Some(part) = reader.next_part().map_err(|error| Failure::new(error.to_string()))? {
             match part {
                 BackupPart::Header(decoded) => {
@@ -108,11 +113,14 @@ fn copy_and_verify(from: &mut impl Read, to: &mut impl Write) -> Result<Verified
                 BackupPart::Sessions { .. } | BackupPart::End => {}
             }
         }
+
         progress.set_message(format!("{} KiB", bytes / 1024));
         to.write_all(&piece[..read]).map_err(|error| Failure::io("cannot write the backup", &error))?;
     }
+
     progress.finish_and_clear();
     reader.finish().map_err(|error| Failure::new(error.to_string()))?;
+
     let header = header.ok_or_else(|| Failure::new("the backup has no header"))?;
     Ok(VerifiedBackup { header, bytes })
 }
@@ -124,17 +132,21 @@ pub fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     let checked = copy_and_verify(&mut open()?, &mut io::sink()).map_err(|failure| {
         Failure::from_messages(failure.messages().iter().map(|why| format!("{}: {why}", path.display())).collect())
     })?;
+
     if arguments.check {
         let sentence = format!("{}: {}, verified", path.display(), checked.summary());
         return output::print_result(arguments.api.json, &checked.to_json(Some(path)), sentence);
     }
+
     let api = Api::streaming(&arguments.api, IDLE_TIMEOUT)?;
     starting::wait_for_node(&api);
+
     let target = restore_target(&api, arguments.disable_integrations)?;
     let progress = progress_bar(checked.bytes, "{bar:40} {bytes}/{total_bytes}  restoring");
     let body = progress.wrap_read(open()?);
     let answer = api.post_file(target, checked.bytes, SendBody::from_owned_reader(body));
     progress.finish_and_clear();
+
     let restored: Received<Restored> = serde_json::from_slice(&answer?)
         .map_err(|_| Failure::new("unexpected response; check that --url is a node's admin address"))?;
     let Restored {
@@ -148,6 +160,7 @@ pub fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
         device_identities,
         warnings,
     } = &restored.body;
+
     let identities =
         if *device_identities > 0 { format!(", {device_identities} device identities") } else { String::new() };
     let disabled = if arguments.disable_integrations { " Its sinks and sources are disabled." } else { "" };
@@ -156,6 +169,7 @@ pub fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
          (all offline), {messages} retained messages, {sessions} sessions with {queued_messages} queued messages{identities}\n\
          The cluster now has the users from the backup.{disabled}"
     );
+
     sentence.extend(warnings.iter().map(|warning| format!("\nwarning: {warning}")));
     output::print_result(arguments.api.json, &restored.json_with_defaults(), sentence)
 }
@@ -164,10 +178,12 @@ fn restore_target(api: &Api, disable_integrations: bool) -> Result<&'static str,
     if !disable_integrations {
         return Ok("backup");
     }
+
     // An older release would ignore the parameter and start the sinks.
     if !String::from_utf8_lossy(&api.get("openapi.json")?).contains("disable_integrations") {
         return Err(Failure::new("the node does not support --disable-integrations; upgrade it. Nothing was restored"));
     }
+
     Ok("backup?disable_integrations=true")
 }
 

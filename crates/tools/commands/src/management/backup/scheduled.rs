@@ -18,11 +18,13 @@ pub(super) fn run(api: &Api, path: &Path, arguments: &BackupArguments) -> Result
     })?;
     let pruned = directory.prune(&file, usize::from(arguments.keep.unwrap_or(KEEP_DEFAULT)));
     let confirm = || api.send(Method::Post, &format!("backup/{}/confirm", backup.header.id), &[], "");
+
     // A failure would make the scheduler repeat the backup, and each repetition would displace an older one.
     if let Err(failure) = retry(&["503"], confirm) {
         let why = failure.messages().join("; ");
         output::print_stderr(format_args!("warning: the backup is stored, but the age metric was not reset: {why}"));
     }
+
     let sentence = format!("{}: {}", file.display(), backup.summary());
     output::print_result(arguments.api.json, &backup.to_json(Some(&file)), sentence).and(pruned)
 }
@@ -36,5 +38,6 @@ fn retry<T>(statuses: &[&str], call: impl Fn() -> Result<T, Failure>) -> Result<
             result => return result,
         }
     }
+
     call()
 }

@@ -21,6 +21,7 @@ pub(super) fn wait_for_node(api: &Api) {
             START_TIMEOUT.as_secs(),
             api.url
         ));
+
         let deadline = Instant::now() + START_TIMEOUT;
         while Instant::now() < deadline && is_starting(&probe()) {
             #[expect(clippy::disallowed_methods, reason = "a node that is starting can only be polled")]

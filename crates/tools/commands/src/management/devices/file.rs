@@ -76,6 +76,7 @@ impl Upload {
             let lines = table.rows().map(|row| row.and_then(|(number, cells)| parse_row(number, &columns, cells)));
             lines.filter_map(add).take(ERRORS_MAX).collect()
         };
+
         if errors.is_empty() { Ok(upload) } else { Err(errors) }
     }
 
@@ -92,13 +93,16 @@ impl Upload {
         if let Some(first) = self.line_of_client.insert(line.client_id.clone(), number) {
             return Err(format!("line {number}: the client id {:?} is also on line {first}", line.client_id));
         }
+
         self.body.extend(std::iter::repeat_n(b'\n', number.saturating_sub(self.lines.max(1))));
         self.lines = number;
+
         let Line { client_id, enabled, keyless, primary_key, secondary_key, properties, .. } = line;
         let has_no_key = primary_key.is_none() && secondary_key.is_none();
         let keyless = keyless.or((self.options.keyless && has_no_key).then_some(true));
         self.generating += usize::from(has_no_key && keyless != Some(true));
         self.has_properties |= properties.is_some();
+
         let identity = GivenIdentity {
             client_id: Some(client_id),
             enabled,
@@ -109,6 +113,7 @@ impl Upload {
             properties,
             ..GivenIdentity::default()
         };
+
         serde_json::to_writer(&mut self.body, &identity).map_err(|error| error.to_string())
     }
 }
@@ -118,6 +123,7 @@ impl Line {
         if self.client_id.is_empty() {
             return Err("the client id is empty".to_owned());
         }
+
         for (field, key) in [("primary_key", &self.primary_key), ("secondary_key", &self.secondary_key)] {
             let Some(key) = key else { continue };
             if self.keyless == Some(true) {
@@ -126,6 +132,7 @@ impl Line {
             let bytes = STANDARD.decode(key).map_err(|_| format!("{field} is not valid Base64"))?;
             DeviceKey::new(&bytes).map_err(|error| format!("{field}: {error}"))?;
         }
+
         let properties = self.properties.iter().flatten().map(|one| (one.name.clone(), one.value.clone()));
         validate_properties(&properties.collect::<Vec<_>>()).map_err(|error| error.to_string())
     }
@@ -154,16 +161,20 @@ fn columns(header: &[String]) -> Result<Vec<Column>, String> {
             (_, "") => Column::Unnamed,
             _ => return Err(format!("unknown column {name:?}; {COLUMNS_HINT}")),
         };
+
         if column != Column::Unnamed && columns.contains(&column) {
             return Err(format!("the column {name:?} appears twice"));
         }
+
         columns.push(column);
     }
+
     Ok(columns)
 }
 
 fn parse_row(number: usize, columns: &[Column], cells: Vec<String>) -> Result<(usize, Line), String> {
     let names_id_column = |cell: &String| CLIENT_ID_COLUMNS.contains(&&*column_key(cell));
+
     // The header of a joined file can have its columns in another order.
     let is_header = cells.iter().any(names_id_column) && self::columns(&cells).is_ok();
     let mut line = Line::default();
@@ -187,10 +198,12 @@ fn parse_row(number: usize, columns: &[Column], cells: Vec<String>) -> Result<(u
             },
         }
     }
+
     if let Some(problem) = spreadsheet_artifact(&line.client_id) {
         let id = &line.client_id;
         return Err(format!("line {number}: the client id {id:?} {problem}, or use JSON Lines if the id is correct"));
     }
+
     Ok((number, line))
 }
 

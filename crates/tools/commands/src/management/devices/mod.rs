@@ -205,6 +205,7 @@ fn print(device: &DeviceArguments, received: &Received<DeviceIdentity>) -> Resul
     if device.api.json {
         return output::json(&received.json);
     }
+
     let identity = &received.body;
     let keys = [("primary_key", &identity.primary_key), ("secondary_key", &identity.secondary_key)];
     let keys = keys.map(|(name, key)| (name, key.clone().unwrap_or_default()));
@@ -217,6 +218,7 @@ fn print(device: &DeviceArguments, received: &Received<DeviceIdentity>) -> Resul
 fn list(arguments: &ListArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let prefix = encode_segment(arguments.prefix.as_deref().unwrap_or_default());
+
     let mut left = arguments.limit.unwrap_or(usize::MAX);
     let mut after = Some(String::new());
     let mut widths = Vec::new();
@@ -230,8 +232,10 @@ fn list(arguments: &ListArguments) -> Result<(), Failure> {
                 output::print(output::table(&HEADER, &rows, &mut widths, from.is_empty()))?;
             }
         }
+
         left = left.saturating_sub(page.body.device_identities.len());
         after = page.body.next;
     }
+
     Ok(())
 }

@@ -40,9 +40,11 @@ impl Omissions {
                 let given = serde_json::from_slice(lines[number - 1]).map_err(|_| invalid_line(number))?;
                 found.compare(number, given, stored);
             }
+
             let Some(next) = page.next else { break };
             after = next;
         }
+
         Ok(found)
     }
 
@@ -51,9 +53,11 @@ impl Omissions {
         let mut omitted = stored.properties.clone();
         let id = &stored.client_id;
         omitted.retain(|old| properties.iter().all(|new| new.name != old.name));
+
         let Some(first) = omitted.first() else { return };
         self.count += 1;
         self.example.get_or_insert_with(|| format!("{:?} of {id:?}", first.name));
+
         let mut reject = |cause: String| _ = self.merge_error.get_or_insert_with(|| format!("line {number}: {cause}"));
         for new in properties.iter().filter(|new| stored.properties.iter().all(|old| old.name != new.name)) {
             // A merge would keep the outdated value under the old name.
@@ -61,6 +65,7 @@ impl Omissions {
                 reject(format!("{:?} is stored as {:?}, and property names are case-sensitive", new.name, old.name));
             }
         }
+
         if properties.len() + omitted.len() > PROPERTIES_MAX {
             reject(format!("with its stored properties, the identity would have more than {PROPERTIES_MAX}"));
         }
@@ -106,6 +111,7 @@ mod tests {
             properties: names.split(' ').map(property).collect(),
             ..DeviceIdentity::default()
         };
+
         let found = Omissions::find(&upload, |after| {
             requests += 1;
             let ids = (0..1000).map(|n| format!("d{n:03}")).filter(|id| id.as_str() > after);
@@ -113,6 +119,7 @@ mod tests {
             let next = page.get(4).map(|last| last.client_id.clone());
             Ok(DeviceIdentities { device_identities: page, next, total: 1000 })
         });
+
         (found.unwrap(), requests)
     }
 

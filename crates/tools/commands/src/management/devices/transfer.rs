@@ -77,9 +77,11 @@ fn read_and_check(path: &Path, options: Options) -> Result<Upload, Failure> {
         true => read(&mut io::stdin()),
         false => File::open(path).and_then(|mut file| read(&mut file)),
     };
+
     if size.map_err(|error| Failure::io(format_args!("cannot read {name}"), &error))? as u64 > FILE_BYTES_MAX {
         return Err(Failure::new(format!("{name} is larger than 2 GiB; split it")));
     }
+
     let text = decode_text(&bytes).map_err(|error| Failure::new(format!("{name}: {error}")))?;
     Upload::from_text(&text, options).map_err(|errors| {
         let errors = errors.into_iter().map(|error| format!("{name}: {error}"));
@@ -97,6 +99,7 @@ fn check_properties(upload: &Upload, api: Result<Api, Failure>, merge: bool) -> 
             print_warnings(&[format!("cannot check whether the file removes stored properties: {cause}")]);
         }
     }
+
     Ok(())
 }
 
@@ -109,6 +112,7 @@ fn with_advice(failure: Failure, sent_bytes: u64) -> Failure {
         [message] if message.contains("merge_properties: unknown field") => "--merge needs release 0.5.0 on all nodes",
         _ => return failure,
     };
+
     Failure::from_messages([failure.messages(), &[advice.to_owned()]].concat())
 }
 
@@ -120,6 +124,7 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
         if upload.has_properties {
             check_properties(&upload, Api::new(&arguments.api), arguments.merge)?;
         }
+
         let count = upload.count();
         if upload.generating > 0 {
             print_warnings(&[format!(
@@ -128,23 +133,29 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
                 upload.generating
             )]);
         }
+
         return output::print_result(as_json, &json!({ "valid": count }), format_args!("{count} identities are valid"));
     }
+
     let api = streaming_api(&arguments.api)?;
     if upload.has_properties {
         check_properties(&upload, Ok(api.clone()), arguments.merge)?;
     }
+
     let bytes = upload.body.len() as u64;
+
     // The bar is hidden unless standard error is a terminal.
     let progress = ProgressBar::new(bytes);
     let mut body = progress.wrap_read(&upload.body[..]);
     let response = api.post_file("device-identities", bytes, SendBody::from_reader(&mut body));
     let response = response.map_err(|failure| with_advice(failure, progress.position()));
     progress.finish_and_clear();
+
     let totals: Received<Imported> =
         serde_json::from_slice(&response?).map_err(|_| Failure::new("the response is not JSON"))?;
     let Imported { created, updated, unchanged, warnings } = totals.body;
     print_warnings(&warnings);
+
     output::print_result(
         as_json,
         &totals.json,
@@ -159,12 +170,15 @@ pub(super) fn export(arguments: &ExportArguments) -> Result<(), Failure> {
         let lines = api.stream("device-keys")?.into_with_config().limit(u64::MAX).reader();
         copy_lines(lines, to).map_err(|error| Failure::io("the export is incomplete", &error))
     };
+
     if path == Path::new(STANDARD_STREAM) {
         return download(&mut io::stdout().lock()).map(drop);
     }
+
     if path.exists() && !arguments.force {
         return Err(Failure::new(format!("{} already exists; use --force to overwrite it", path.display())));
     }
+
     let count = PartialFile::create_beside(path)?.write_and_commit(|file| download(file))?;
     let exported = json!({"file": path.to_string_lossy(), "identities": count});
     output::print_result(arguments.api.json, &exported, format_args!("{}: {count} identities", path.display()))

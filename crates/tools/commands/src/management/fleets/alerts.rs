@@ -157,6 +157,7 @@ fn list(FilterArguments { fleet, rule, muted, limit, api }: &FilterArguments) ->
         header: &["raised", "fleet", "rule", "kind", "client", "state"],
         row: alert_row,
     };
+
     let muted = muted.map(|muted| muted.to_string());
     listing.print(api, &[("fleet", fleet), ("rule", rule), ("muted", &muted)], *limit)
 }
@@ -183,45 +184,55 @@ fn set(arguments: &RuleArguments, dry_run: bool) -> Result<(), Failure> {
     let NameArguments { name, api } = &arguments.rule;
     let node = if setup.is_some() { Api::streaming(api, CONNECTION_TEST_TIMEOUT) } else { Api::new(api) }?;
     arguments.destination.reject_leftover(&node, name)?;
+
     let result = match setup {
         Some(setup) => webhook::set_up(&node, &arguments.rule, setup, dry_run),
         None => RULES.put_with(&node, &arguments.rule, arguments.body(), dry_run),
     };
     result.map_err(|failure| arguments.with_option(failure))?;
+
     let mut rule = arguments.body();
     rule["name"] = json!(name);
+
     let mutes = mutes_of(&rule, &node.read("alert-mutes").unwrap_or_default()).join(", ");
     if !mutes.is_empty() && !api.json {
         output::print_stderr(format_args!("note: these mutes hold back its alerts: {}", output::printable(&mutes)));
     }
+
     Ok(())
 }
 
 fn show(NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
     let node = Api::new(api)?;
     let mut rule = Value::Object(node.read(&RULES.path_of(name))?);
+
     // An older node has no such list, and a token that is limited to fleets cannot read it.
     if let Ok(AlertWebhooks { webhooks }) = node.read("alert-webhooks") {
         let webhook = webhooks.iter().find(|one| one.rule == *name);
         rule["webhook"] = json!(webhook.map(|one| &one.url));
         rule["webhook_problem"] = json!(webhook.and_then(|one| one.problem.as_ref()));
     }
+
     let mutes = mutes_of(&rule, &node.read("alert-mutes").unwrap_or_default());
     if !mutes.is_empty() {
         rule["mutes"] = json!(mutes);
     }
+
     let path = format!("sinks/{}/status", encode_segment(name));
     let status = rule["webhook"].is_string().then(|| node.read::<SinkStatus>(&path));
     if let Some(status) = &status {
         rule["webhook_status"] = json!(status.as_ref().ok());
     }
+
     if api.json {
         return output::json(rule);
     }
+
     let mut rows = vec![cells(&[&"name", name]), cells(&[&"fleet", &text(&rule["fleet"])])];
     rows.push(cells(&[&"condition", &condition(&rule)]));
     rows.extend((!mutes.is_empty()).then(|| cells(&[&"mutes", &mutes.join(", ")])));
     rows.extend(rule.get("webhook").map(|url| cells(&[&"webhook", &optional(url.as_str())])));
+
     let problem =
         rule["webhook_problem"].as_str().map(|why| format!("the webhook receives none of these alerts, because {why}"));
     rows.extend(problem.map(|problem| cells(&[&"problem", &problem])));
@@ -260,6 +271,7 @@ fn condition(rule: &Value) -> String {
         }
         kind => format!("{kind} for {}", duration("for_s")),
     };
+
     if rule["group"].as_bool() == Some(true) { format!("{condition}, grouped") } else { condition }
 }
 
@@ -278,6 +290,7 @@ impl RuleArguments {
             ("for_s", "--for", self.below_for),
             ("window_s", "--within", self.within),
         ];
+
         let advice = options.into_iter().find_map(|(field, option, seconds)| {
             let seconds = seconds?;
             let prefix = format!("422: {field}:");
@@ -295,6 +308,7 @@ impl RuleArguments {
             (.., Some(_)) => ("flapping", None),
             _ => ("online_share", self.below_for),
         };
+
         json!({
             "fleet": self.fleet, "kind": kind, "for_s": for_s, "disconnects": self.disconnects,
             "window_s": self.within, "below_percent": self.online_below, "group": self.group,

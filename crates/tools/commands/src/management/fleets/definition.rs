@@ -55,9 +55,11 @@ impl Kind {
         if let Some(fields) = body.as_object_mut() {
             fields.retain(|_, value| !value.is_null());
         }
+
         if dry_run {
             return node.dry_run_put(api, &self.path_of(name), &[], &body.to_string());
         }
+
         let stored = node.send(Method::Put, &self.path_of(name), &[], &body.to_string())?;
         let stored: Received<Resource> =
             serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;

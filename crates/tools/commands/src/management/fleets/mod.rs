@@ -128,12 +128,15 @@ fn list(arguments: &ManagementArguments) -> Result<(), Failure> {
     for fleet in &list.body.not_ready {
         output::print_stderr(format_args!("fleet {fleet} is not listed, because its devices are still being counted"));
     }
+
     if arguments.json {
         return list.print_json(arguments.json_lines);
     }
+
     if list.body.fleets.is_empty() && list.body.not_ready.is_empty() {
         return output::line("no fleets; create one with `rollcall fleets set`");
     }
+
     output::print(table(&COUNTS_HEADER, &list.body.fleets, counts_row))
 }
 
@@ -149,10 +152,12 @@ fn show(fleet: &NameArguments) -> Result<(), Failure> {
     let mut stored: Received<Resource> = api.read(&path)?;
     let counts: Received<FleetCounts> = api.read(&format!("{path}/counts"))?;
     print_warnings(None, &stored.body.warnings);
+
     if fleet.api.json {
         stored.json["counts"] = counts.json;
         return output::json(stored.json);
     }
+
     let fields =
         [("client ids", "client_ids"), ("users", "usernames"), ("properties", "properties"), ("remark", "remark")];
     let selector = fields.map(|(label, field)| (label, text(&stored.json[field])));
@@ -163,6 +168,7 @@ fn show(fleet: &NameArguments) -> Result<(), Failure> {
         .filter(|(_, value)| !value.is_empty())
         .map(|(label, value)| vec![label.to_owned(), value])
         .collect();
+
     output::print(output::table(&["", ""], &rows, &mut Vec::new(), false))
 }
 
@@ -208,9 +214,11 @@ fn retire(RetireArguments { fleet, ids, offline_for }: &RetireArguments) -> Resu
     let retired = response.body.retired;
     let sentence = format!("{retired} {} retired", if retired == 1 { "device is" } else { "devices are" });
     output::print_result(fleet.api.json, &response.json, sentence)?;
+
     let mut skipped = Vec::new();
     for (ids, reason) in [(&response.body.online, "online"), (&response.body.not_members, "not in this fleet")] {
         skipped.extend(ids.iter().map(|id| format!("skipped {}: it is {reason}", output::printable(id))));
     }
+
     if skipped.is_empty() { Ok(()) } else { Err(Failure::from_messages(skipped)) }
 }

@@ -31,6 +31,7 @@ impl SelectorArguments {
                 return Err(Failure::new(format!("property {name:?} is given twice; create one fleet for each value")));
             }
         }
+
         let is_empty = client_id.is_empty() && username.is_empty() && property.is_empty();
         Ok((!is_empty).then(|| json!({"client_ids": client_id, "usernames": username, "properties": properties})))
     }

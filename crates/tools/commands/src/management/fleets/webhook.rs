@@ -33,6 +33,7 @@ impl WebhookArguments {
         if self.webhook.is_some() || self.no_webhook {
             return Ok(());
         }
+
         // An older node has no such list.
         let Ok(AlertWebhooks { webhooks }) = node.read("alert-webhooks") else { return Ok(()) };
         let is_missing = |failure: Failure| failure.messages().iter().any(|why| why.starts_with("404:"));
@@ -40,6 +41,7 @@ impl WebhookArguments {
             let advice = "add --webhook URL, or --no-webhook to remove it";
             return Err(Failure::new(format!("the webhook of a removed alert rule {name:?} still exists; {advice}")));
         }
+
         Ok(())
     }
 
@@ -61,6 +63,7 @@ fn read_headers(options: &[String]) -> Result<BTreeMap<String, String>, String> 
                 .map_err(|error| format!("cannot read headers from {}: {error}", printable(file)))?,
             None => option.clone(),
         };
+
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let header = line.split_once(':').filter(|(_, value)| !value.trim().is_empty());
             let (name, value) =
@@ -70,12 +73,14 @@ fn read_headers(options: &[String]) -> Result<BTreeMap<String, String>, String> 
             }
         }
     }
+
     // The sink sets this header itself.
     if let Some(value) = headers.remove("content-type")
         && !value.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case("application/json")
     {
         return Err("--header: notifications are JSON, so Content-Type can only be application/json".to_owned());
     }
+
     Ok(headers)
 }
 
@@ -85,11 +90,13 @@ fn with_options(failure: &Failure) -> Failure {
         if message.contains("the test notification failed") {
             return format!("{message}; add --no-test to store the webhook without a test");
         }
+
         message
             .replace("use the fields username and password", "use --header 'Authorization: Basic BASE64'")
             .replace("422: url:", "422: --webhook:")
             .replace("422: headers:", "422: --header:")
     };
+
     Failure::from_messages(failure.messages().iter().map(reword).collect::<Vec<String>>())
 }
 
@@ -102,6 +109,7 @@ pub(super) fn set_up(
     if let Some(fields) = setup.rule.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }
+
     let path = format!("{}/setup", RULES.path_of(&rule.name));
     let body = json!(setup).to_string();
     if dry_run {
@@ -115,12 +123,15 @@ pub(super) fn set_up(
             };
             output::print_stderr(format_args!("note: alert rule {} would {effect}", printable(&rule.name)));
         }
+
         return Ok(());
     }
+
     let response = node.send(Method::Put, &path, &[], &body).map_err(|failure| with_options(&failure))?;
     let AlertSetup { tested, warnings } =
         serde_json::from_slice(&response).map_err(|error| Failure::new(format!("unexpected response: {error}")))?;
     print_warnings(None, &warnings);
+
     let test = if tested { ", and its webhook accepted a test notification" } else { "" };
     let sentence = format!("alert rule {} is stored{test}", printable(&rule.name));
     output::print_result(rule.api.json, &json!({"name": rule.name, "tested": tested, "warnings": warnings}), sentence)

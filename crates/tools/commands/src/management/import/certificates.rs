@@ -23,6 +23,7 @@ pub(super) fn import(arguments: &CertificatesArguments) -> Result<(), Failure> {
             Ok(())
         }
     };
+
     summary.finish(&arguments.target, result)
 }
 

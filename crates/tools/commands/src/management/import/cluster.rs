@@ -80,6 +80,7 @@ impl Cluster {
                 response => item_result(response),
             };
         }
+
         match retry(|| self.api.delete(path)) {
             Err(failure) if status(&failure) == Some(404) => Ok(Ok(())),
             response => item_result(response),
@@ -114,10 +115,12 @@ fn retry<T: DeserializeOwned>(call: impl Fn() -> Result<Vec<u8>, Failure>) -> Re
         thread::sleep(RETRY_PAUSE);
         response = call();
     }
+
     let json = match response?.as_slice() {
         [] => Value::Null,
         body => serde_json::from_slice(body).map_err(|_| Failure::new("the response is not JSON"))?,
     };
+
     serde_json::from_value(json).map_err(|error| Failure::new(format!("unexpected response: {error}")))
 }
 

@@ -26,6 +26,7 @@ pub(super) fn write(path: &Path, translated: &str, replace: bool) -> Result<(), 
         Err(error) if error.kind() == ErrorKind::NotFound => return save(path, translated.as_bytes(), None),
         bytes => bytes.map_err(unreadable)?,
     };
+
     // The parser's message would quote the line, which may hold a secret.
     let stored = decode_text(&bytes).ok().and_then(|text| text.parse::<Table>().ok());
     let stored =
@@ -35,11 +36,13 @@ pub(super) fn write(path: &Path, translated: &str, replace: bool) -> Result<(), 
     if merged == stored {
         return Ok(());
     }
+
     if !replace {
         return Err(Failure::new(format!(
             "{name} exists; choose another file, or use --replace to set the imported keys in it and keep the others"
         )));
     }
+
     let original = fs::metadata(path).map_err(unreadable)?;
     let backup = path.with_added_extension("before-import");
     commit(&backup, &bytes, Some(&original))?;
@@ -53,12 +56,14 @@ fn merge(mut stored: Table, translated: Table) -> Table {
             section.retain(|key, _| !keys.contains(&key));
         }
     }
+
     for (name, section) in translated {
         match (stored.get_mut(&name), section) {
             (Some(Value::Table(kept)), Value::Table(section)) => kept.extend(section),
             (_, section) => drop(stored.insert(name, section)),
         }
     }
+
     stored
 }
 
@@ -77,6 +82,7 @@ fn commit(path: &Path, bytes: &[u8], original: Option<&Metadata>) -> Result<(), 
             .and_then(|()| file.write_all(bytes))
             .map_err(|error| Failure::io(format_args!("cannot write {}", path.display()), &error))
     })?;
+
     Ok(())
 }
 
@@ -92,10 +98,13 @@ mod tests {
         let before = format!("{kept}[auth]\nanonymous = true\n[listeners]\nmqtt = \"old\"\nadmin = \"own\"\n");
         fs::write(&path, &before).unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
+
         let translated = "[listeners]\nmqtt = \"new\"\n[auth]\nfilter_at_delivery = true\n";
         assert!(write(&path, translated, false).is_err());
+
         write(&path, translated, true).unwrap();
         write(&path, translated, false).unwrap();
+
         let after = format!("{kept}[auth]\nfilter_at_delivery = true\n[listeners]\nmqtt = \"new\"\nadmin = \"own\"\n");
         assert_eq!(fs::read_to_string(&path).unwrap().parse::<Table>(), after.parse());
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);

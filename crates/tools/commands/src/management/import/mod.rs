@@ -44,6 +44,7 @@ fn import_mosquitto(arguments: &MosquittoArguments) -> Result<(), Failure> {
         acl: arguments.acl.as_deref(),
         clear_passwords: arguments.clear_passwords,
     };
+
     let mut plan = mosquitto::plan(&Disk, &input)?;
     let target = &arguments.target;
     if let Some(path) = arguments.write_config.as_deref().filter(|_| !target.dry_run)
@@ -51,9 +52,11 @@ fn import_mosquitto(arguments: &MosquittoArguments) -> Result<(), Failure> {
     {
         configuration::write(path, &text, arguments.conflicts.replace)?;
     }
+
     if arguments.config_only {
         return Summary::new(plan.report, plan.configuration).finish(target, Ok(()));
     }
+
     import(plan, &arguments.conflicts, target)
 }
 
@@ -68,6 +71,7 @@ fn import_emqx(arguments: &EmqxArguments) -> Result<(), Failure> {
         known_login: arguments.check_user.as_deref().zip(password.as_deref()),
         allow_unmatched: arguments.no_match == "allow",
     };
+
     import(emqx::plan(&Disk, &input)?, &arguments.conflicts, &arguments.target)
 }
 
@@ -100,5 +104,6 @@ fn import(mut plan: Plan, conflicts: &ConflictArguments, target: &TargetArgument
             Ok(())
         }
     };
+
     summary.finish(target, result)
 }

@@ -40,12 +40,14 @@ fn send_all(
     if conflicts.prune {
         check_all_users_known(plan, summary)?;
     }
+
     let stored: Policies =
         cluster.get("policies")?.ok_or_else(|| Failure::new("the response is not a list of policies"))?;
     if let Some(set) = &plan.policies {
         let stored = known_policies(stored)?;
         let preview = send_policies(cluster, set, conflicts.replace, true)?;
         check_conflicts(plan, set, &stored, &preview, conflicts, summary)?;
+
         let response = if cluster.dry_run { preview } else { send_policies(cluster, set, conflicts.replace, false)? };
         let result = ["created", "replaced"].into_iter().find(|result| response.result == *result);
         summary.count("policies", result.unwrap_or("unchanged"), set.policies.len());
@@ -55,6 +57,7 @@ fn send_all(
         let reason = "no access rules are imported, so the cluster's policies apply; see `rollcall policies list`";
         summary.report.differs(&at, reason);
     }
+
     if let Some(at) = plan.users.first().map(|user| &user.at).or(plan.policies.as_ref().map(|set| &set.at))
         && conflicts.replace
         && !conflicts.prune
@@ -63,6 +66,7 @@ fn send_all(
                       import stay active, unless you add --prune";
         summary.report.differs(&rollcall_import::Location { line: None, ..at.clone() }, reason);
     }
+
     users::import(cluster, &plan.users, conflicts.replace, summary)?;
     let not_stored = put_resources(cluster, plan, conflicts, summary)?;
     if conflicts.prune { prune(cluster, plan, &not_stored, summary) } else { Ok(()) }
@@ -105,6 +109,7 @@ fn check_conflicts(
             set.prefix, set.at
         )));
     }
+
     let place = preview.place;
     let wider = plan.wider_policies(stored, place).join(", ");
     if !wider.is_empty() && !conflicts.keep_policies {
@@ -114,9 +119,11 @@ fn check_conflicts(
             set.at
         )));
     }
+
     if place > 0 {
         summary.report.differs(&set.at, format!("existing policies are evaluated before the imported ones: {place}"));
     }
+
     Ok(())
 }
 
@@ -134,6 +141,7 @@ fn put_resources(
         let items = cluster.get::<Resources>(kind)?.into_iter().flat_map(|list| list.items);
         remaining.extend(items.map(|item| item.name));
     }
+
     remaining.retain(|stored| plan.resources.iter().all(|planned| planned.name != *stored));
     for resource in &plan.resources {
         let Resource { at, kind, name, .. } = resource;
@@ -146,10 +154,12 @@ fn put_resources(
             }
             None => put_resource(cluster, resource, conflicts.replace, summary)?,
         };
+
         if !is_stored {
             not_stored.push(name.clone());
         }
     }
+
     Ok(not_stored)
 }
 
@@ -174,6 +184,7 @@ fn put_resource(cluster: &Cluster, resource: &Resource, replace: bool, summary: 
             if cluster.dry_run {
                 document["dry_run"] = true.into();
             }
+
             let written = cluster.write(Method::Put, &path, &document)?;
             let is_stored = written.is_ok();
             summary.record(kind, at, result, written);

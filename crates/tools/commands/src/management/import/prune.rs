@@ -39,6 +39,7 @@ pub(super) fn prune(
     if let Some(user) = plan.users.first() {
         prune_users(cluster, plan, &Location { line: None, ..user.at.clone() }, summary)?;
     }
+
     let Some(at) = &plan.bridges_from else { return Ok(()) };
     for kind in BRIDGE_KINDS {
         let Some(stored) = cluster.get::<Resources>(kind)? else { continue };
@@ -47,6 +48,7 @@ pub(super) fn prune(
             if is_planned || !is_bridge_resource(name) {
                 continue;
             }
+
             let has_successor = plan.resources.iter().any(|planned| is_earlier_import(name, &planned.name));
             if not_stored.iter().any(|planned| is_earlier_import(name, planned)) {
                 summary.report.differs(at, format!("{kind}/{name} is kept, because its replacement is not stored"));
@@ -57,6 +59,7 @@ pub(super) fn prune(
             }
         }
     }
+
     Ok(())
 }
 
@@ -74,6 +77,7 @@ fn prune_users(cluster: &Cluster, plan: &Plan, at: &Location, summary: &mut Summ
         for name in clients.map(|user| user.username.as_str()).filter(|name| !kept.contains(name)) {
             delete(cluster, ("users", name), at, summary)?;
         }
+
         let Some(next) = &page.next else { return Ok(()) };
         path = format!("users?limit={USERS_PER_PAGE}&after={}", encode_segment(next));
     }

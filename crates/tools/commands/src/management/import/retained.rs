@@ -22,6 +22,7 @@ pub(super) fn import(arguments: &RetainedArguments) -> Result<(), Failure> {
     if messages.is_empty() {
         return Err(Failure::new("the broker sent no retained message; check --filter, and what --from-user may read"));
     }
+
     let result = match cluster {
         Some(cluster) => publish(&cluster, messages, &mut summary),
         None => {
@@ -29,6 +30,7 @@ pub(super) fn import(arguments: &RetainedArguments) -> Result<(), Failure> {
             Ok(())
         }
     };
+
     summary.finish(&arguments.target, result)
 }
 
@@ -53,12 +55,14 @@ fn publish(cluster: &Cluster, messages: Vec<Message>, summary: &mut Summary) -> 
                 properties,
                 dry_run: cluster.dry_run,
             };
+
             let written = cluster.write(Method::Post, "messages", &body).inspect_err(|_| {
                 summary.report.skipped(&at, "the import stopped at this topic; later topics are not copied");
             })?;
             summary.record(KIND, &at, "created", written);
         }
     }
+
     Ok(())
 }
 

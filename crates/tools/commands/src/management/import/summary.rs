@@ -52,6 +52,7 @@ impl Summary {
         if target.dry_run {
             output::print_stderr("dry run: nothing was changed");
         }
+
         result?;
         match self.totals.values().filter_map(|results| results.get("rejected")).sum::<usize>() {
             0 => Ok(()),
@@ -72,13 +73,16 @@ impl Summary {
         if let Some(configuration) = &self.configuration {
             output::line(configuration)?;
         }
+
         let reported = self.report.findings();
         if reported.iter().any(|finding| finding.severity == Severity::Differs) {
             output::print_stderr("in this report, `differs` marks an item that is imported but behaves differently");
         }
+
         for finding in reported {
             output::line(printable(&finding.to_string()))?;
         }
+
         findings::print(&self.change_findings);
         self.totals.iter().try_for_each(|(kind, results)| {
             let counts: Vec<String> = results.iter().map(|(result, count)| format!("{count} {result}")).collect();

@@ -29,9 +29,11 @@ pub(super) fn import(
         if response.users.len() != batch.len() {
             return Err(Failure::new("the response does not list the users of the batch"));
         }
+
         batch.iter().zip(&response.users).for_each(|(user, result)| record(user, result, summary));
         progress.inc(batch.len() as u64);
     }
+
     Ok(())
 }
 
@@ -55,6 +57,7 @@ fn record(user: &NewUser, response: &ImportedUser, summary: &mut Summary) {
         ("deleted", _) => format!("{name} was deleted in this cluster; --replace creates it again"),
         _ => return summary.record("users", &user.at, "rejected", Err(response.detail.clone().unwrap_or_default())),
     };
+
     summary.count("users", "kept", 1);
     summary.report.skipped(&user.at, reason);
 }

@@ -21,8 +21,10 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     let ApplyArguments { dry_run, discard_records, without_passwords, .. } = *arguments;
     let (input, mut warnings) = files::read(arguments)?;
     let client = Client::new(&arguments.api, arguments.wait.map(Duration::from_secs))?;
+
     // A node closes the connection when it rejects a large request, which would hide a wrong password or role.
     client.post::<IgnoredAny>("manifest/password-checks", &GivenPasswordChecks { users: Vec::new() })?;
+
     let manifest = input.manifest.clone();
     let prune = arguments.prune.is_some();
     let prune_sections = arguments.prune.clone().filter(|all| !all.is_empty());
@@ -32,6 +34,7 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     if !plan.errors.is_empty() {
         return Err(diff::rejection(&plan.errors.iter().map(|error| input.describe(error)).collect::<Vec<_>>()));
     }
+
     let different = match compare_passwords(&client, &input, &plan) {
         Err(failure) if failure.messages().iter().any(|text| text.contains(PASSWORD_CHECKS_DENIED)) => {
             if !dry_run {
@@ -42,12 +45,15 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
         }
         result => result?,
     };
+
     add_password_changes(&mut plan, different);
     let steps = UserSteps::new(&input, &plan);
     plan.warnings.extend(steps.after.iter().flatten().filter_map(weak_password));
     warnings.extend(plan.warnings.iter().map(|warning| input.describe(warning)));
+
     let notes = plan.findings.iter().filter(|one| !one.is_warning());
     let notes: Vec<_> = notes.map(|note| input.describe(&note.clone().into())).collect();
+
     for finding in &mut plan.findings {
         finding.message = input.masked_message(&finding.clone().into());
     }
@@ -89,6 +95,7 @@ fn compare_passwords(client: &Client, input: &Input, plan: &ManifestPlan) -> Res
         .map(|(name, password)| GivenPasswordCheck { username: name.clone(), password: password.clone() })
         .collect();
     let mut rest = &checks[..];
+
     let mut different = Vec::new();
     let progress = progress_bar("passwords", checks.len());
     while let Some(batch) = rest.chunks(USER_BATCH_MAX).next() {
@@ -97,10 +104,12 @@ fn compare_passwords(client: &Client, input: &Input, plan: &ManifestPlan) -> Res
         if !(1..=batch.len()).contains(&result.checked) {
             return Err(Failure::new("the response does not cover the passwords of the request"));
         }
+
         different.extend(result.different);
         rest = &rest[result.checked..];
         progress.inc(result.checked as u64);
     }
+
     Ok(different)
 }
 
@@ -110,14 +119,18 @@ fn execute(client: &Client, mut given: GivenManifest, plan: &ManifestPlan, steps
     let to_verify = (given.prune && !plan.changes.is_empty() && !changes_caller).then(|| given.clone());
     change_users(client, plan, steps.before)?;
     given.manifest.sections.retain(|section| section != USERS);
+
     if let Some(sections) = &mut given.prune_sections {
         sections.retain(|section| section != USERS);
     }
+
     given.manifest.entries.retain(|entry| entry.section != USERS);
     given.planned = plan.changes.iter().map(|one| &one.target).filter(|one| one.section != USERS).cloned().collect();
+
     if !given.planned.is_empty() {
         client.post::<IgnoredAny>("manifest/settings", &given)?;
     }
+
     change_users(client, plan, steps.after)?;
     to_verify.map_or(Ok(()), |given| ensure_pruned(&client.post("manifest/plan", &given)?))
 }
@@ -141,8 +154,10 @@ fn change_users(client: &Client, plan: &ManifestPlan, batches: Vec<Vec<GivenUser
             Some(caller) if client.has_retried() => confirm_own_change(client, caller, failure, send),
             _ => Err(failure),
         })?;
+
         progress.inc(count);
     }
+
     Ok(())
 }
 
@@ -161,6 +176,7 @@ fn confirm_own_change(
         }
         _ => Err(failure),
     };
+
     match result {
         // The caller's change is the last one, so nothing remains to be done.
         Err(failure) if caller.role != Some(Role::Admin) && starts_with(&failure, ROLE_TOO_LOW) => {

@@ -64,18 +64,22 @@ impl Client {
                 Ok(body) => break body,
                 Err(failure) => failure,
             };
+
             let message = failure.messages().join("; ");
             let limit = retry_time(&message, self.has_responded.get()).map(|default| self.wait.unwrap_or(default));
             if failing_since.map(|since| since.elapsed()).unwrap_or_default() >= limit.unwrap_or_default() {
                 return Err(failure);
             }
+
             if failing_since.is_none() {
                 output::print_stderr(format_args!("retrying: {message}"));
                 failing_since = Some(Instant::now());
             }
+
             #[allow(clippy::disallowed_methods, reason = "nothing signals that the cluster accepts requests again")]
             thread::sleep(RETRY_PAUSE);
         };
+
         self.has_responded.set(true);
         let json: &[u8] = if body.is_empty() { b"null" } else { &body };
         serde_json::from_slice(json).map_err(|error| Failure::new(format!("unexpected response: {error}")))

@@ -16,11 +16,13 @@ pub(super) fn render(changes: &[ManifestChange]) -> String {
             _ => '~',
         };
         text += &format!("{sign} {}.{}\n", target.section, printable(&target.name));
+
         for FieldChange { field, before, after } in fields {
             text.extend(before.iter().map(|value| format!("    - {field} = {}\n", abbreviate(value))));
             text.extend(after.iter().map(|value| format!("    + {field} = {}\n", abbreviate(value))));
         }
     }
+
     text
 }
 

@@ -39,6 +39,7 @@ pub(in crate::management) fn convert_fields(kind: &str, fields: &mut Map<String,
                 .push((api_field, format!("expected a number; for a duration with a unit, name the field `{field}`")));
             continue;
         }
+
         let Some(value) = fields.remove(field) else { continue };
         let text = value.as_str().unwrap_or_default();
         let parsed = if unit == "s" { duration::parse_seconds(text) } else { duration::parse_ms(text) };
@@ -52,6 +53,7 @@ pub(in crate::management) fn convert_fields(kind: &str, fields: &mut Map<String,
             }
         }
     }
+
     errors
 }
 

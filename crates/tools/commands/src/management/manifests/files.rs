@@ -18,14 +18,17 @@ pub(super) fn read(arguments: &ApplyArguments) -> Result<(Input, Vec<String>), F
     let mut input = Input::default();
     let mut errors = Vec::new();
     let mut warnings = Vec::new();
+
     for path in &arguments.files {
         let text = read_text(path)?;
         let folder = path.parent().unwrap_or(Path::new(""));
         let added = input.add_file(&path.display().to_string(), &text, &|source| read_secret(folder, source));
         errors.extend(added.err().unwrap_or_default());
     }
+
     errors.extend(durations::convert(&mut input));
     warnings.extend(input.warnings());
+
     if let Some(path) = &arguments.passwords {
         match input.add_passwords(&read_text(path)?) {
             Ok(unused) => warnings.extend(unused.iter().min().map(|line| {
@@ -38,6 +41,7 @@ pub(super) fn read(arguments: &ApplyArguments) -> Result<(Input, Vec<String>), F
             Err(problem) => errors.push(format!("{}: {problem}", path.display())),
         }
     }
+
     if errors.is_empty() { Ok((input, warnings)) } else { Err(diff::rejection(&errors)) }
 }
 
@@ -49,6 +53,7 @@ fn read_text(path: &Path) -> Result<String, Failure> {
     if source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64 > FILE_BYTES_MAX {
         return Err(Failure::new(format!("{} is larger than {} MiB", path.display(), FILE_BYTES_MAX >> 20)));
     }
+
     let text = decode_text(&bytes).map_err(|error| Failure::new(format!("{}: {error}", path.display())))?;
     Ok(text.into_owned())
 }

@@ -25,12 +25,14 @@ pub fn export(arguments: &ExportArguments) -> Result<(), Failure> {
             false => output::print(rollcall_manifest::to_toml(&manifest)),
         };
     };
+
     let name = path.display().to_string();
     let entries = manifest.entries.len();
     PartialFile::create_beside(path)?.write_and_commit(|file| {
         let written = file.write_all(rollcall_manifest::to_toml(&manifest).as_bytes());
         written.map_err(|error| Failure::io(format!("cannot write {name}"), &error))
     })?;
+
     let result = json!({ "file": name, "entries": entries });
     output::print_result(arguments.api.json, &result, format_args!("exported {entries} entries to {name}"))
 }

@@ -54,10 +54,12 @@ impl StatusTableArguments {
             let certificates = Pem::parse(read(path)?.as_bytes()).and_then(|pem| pem.certificates_pem());
             certificates.map_err(|error| format!("{}: {error}", path.display()))
         };
+
         let mut database = Database::parse(&self.database_url)?;
         let from_file = self.database_password_file.as_deref().map(read).transpose()?;
         let given = self.database_password.clone().filter(|password| !password.is_empty());
         database.password = from_file.or(database.password).or(given);
+
         let [ca, certificate, key] = database.parsed.tls_files.each_ref().map(|file| file.as_deref().map(Path::new));
         database.certificate = certificate.map(read_certificates).transpose()?;
         database.key = key.map(read).transpose()?;
@@ -73,18 +75,21 @@ pub(super) fn run(arguments: &StatusTableArguments) -> Result<(), Failure> {
     let stored_sink = find(&api, "sinks", name)?;
     let stored_rule = find(&api, "rules", name)?;
     let sink = settings::sink(name, stored_sink.clone(), &database, arguments.table.as_deref())?;
+
     let rule = settings::rule(name, stored_rule.clone())?;
     let [sink_path, rule_path] = ["sinks", "rules"].map(|kind| format!("{kind}/{}", encode_segment(name)));
     let test: ConnectionTest = send(&api, Method::Post, &format!("{sink_path}/test"), &sink)?;
     if let Some(error) = test.error {
         return report_failed_test(&error, arguments.api.json);
     }
+
     let before = stored_sink.is_some().then(|| progress::status(&api, &sink_path)).transpose()?;
     for (path, body, stored) in [(&sink_path, &sink, &stored_sink), (&rule_path, &rule, &stored_rule)] {
         if stored.as_ref() != Some(body) {
             api.findings.print_rest(path, &send::<Resource>(&api, Method::Put, path, body)?);
         }
     }
+
     if let Some(stored) = stored_sink {
         if stored["table"] != sink["table"] {
             let previous = printable(stored["table"].as_str().unwrap_or_default());
@@ -94,6 +99,7 @@ pub(super) fn run(arguments: &StatusTableArguments) -> Result<(), Failure> {
             api.send(Method::Post, &format!("{sink_path}/resync"), &[], "{}")?;
         }
     }
+
     let table = sink["table"].as_str().unwrap_or_default();
     let sentence = if arguments.no_wait {
         format!("the table {table} is loading; see `rollcall sinks list {name}`")
@@ -101,6 +107,7 @@ pub(super) fn run(arguments: &StatusTableArguments) -> Result<(), Failure> {
         progress::wait(&api, &sink_path, name, before.as_ref())?;
         format!("the table {table} is loaded, and the sink {name} keeps it current")
     };
+
     let result = json!({"name": name, "table": table, "loaded": !arguments.no_wait});
     output::print_result(arguments.api.json, &result, printable(&sentence))
 }
@@ -121,6 +128,7 @@ fn report_failed_test(error: &str, as_json: bool) -> Result<(), Failure> {
     let Some((cause, sql)) = error.split_once(SETUP_MARKER) else {
         return Err(Failure::new(format!("nothing was changed: {}", error.replace("tls.ca", "--database-ca-file"))));
     };
+
     // The node may append a hint after another semicolon.
     let sql = sql.rfind(";; ").map_or(sql, |end| &sql[..=end]);
     let sql = sql.replace("; GRANT ", ";\nGRANT ").replace("; CREATE ", ";\nCREATE ");

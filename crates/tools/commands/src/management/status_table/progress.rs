@@ -37,10 +37,12 @@ fn report_rejections(name: &str, before: Option<&SinkStatus>, after: &SinkStatus
     if after.dead <= dead {
         return Ok(());
     }
+
     let advice = format!("see `rollcall sinks dead-letters {name}`");
     if after.delivered == delivered {
         return Err(Failure::new(format!("the database rejected every row; {advice}")));
     }
+
     output::print_stderr(format_args!("warning: the database rejected {} of the rows; {advice}", after.dead - dead));
     Ok(())
 }
@@ -64,10 +66,12 @@ pub(super) fn wait(api: &Api, path: &str, name: &str, before: Option<&SinkStatus
             }
             Err(cause) => format!("waiting: {cause}"),
         };
+
         if reported_at.elapsed() >= REPORT_INTERVAL {
             reported_at = Instant::now();
             output::print_stderr(printable(&report));
         }
+
         #[allow(clippy::disallowed_methods, reason = "the progress can only be polled")]
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -28,6 +28,7 @@ impl Database {
             .rsplit_once('@')
             .filter(|_| parsed.user.is_some())
             .ok_or("DATABASE_URL has no user; write postgres://USER@HOST/DATABASE")?;
+
         // The first colon ends the scheme.
         let login = login.match_indices(':').nth(1).map_or(login, |(end, _)| &login[..end]);
         let url = format!("{login}@{}", without_files(address));
@@ -67,23 +68,28 @@ pub(super) fn sink(
     let Some(fields) = sink.as_object_mut().filter(|fields| fields.contains_key("online_column")) else {
         return Err(format!("the sink {name:?} exists and is not a status table; choose another --name"));
     };
+
     fields.remove("username");
     if database.parsed.ssl_mode == Some(SslMode::Disable) {
         fields.remove("tls");
     }
+
     fields.extend(["enabled", "initial_load"].map(|field| (field.to_owned(), json!(true))));
     for (field, value) in [("url", Some(&*database.url)), ("password", database.password.as_deref()), ("table", table)]
     {
         fields.extend(value.map(|value| (field.to_owned(), json!(value))));
     }
+
     for (field, pem) in [("ca", &database.ca), ("certificate", &database.certificate), ("key", &database.key)] {
         if let Some(pem) = pem {
             sink["tls"][field] = json!(pem);
         }
     }
+
     if database.parsed.ssl_mode == Some(SslMode::VerifyCa) && sink["tls"]["ca"].is_null() {
         return Err("sslmode=verify-ca needs --database-ca-file; for a public authority, use verify-full".to_owned());
     }
+
     Ok(sink)
 }
 

@@ -25,14 +25,18 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
         Ok(connection) => connection,
         Err(why) => return plan.report.skipped(&bridge.at, format!("the bridge is not imported: {why}")),
     };
+
     let is_bridge = connection["version"] == "5" || settings.value("try_private") != Some("false");
     let (outgoing, incoming) = topics::routes(settings, &mut plan.report);
     report_differences(bridge, &connection, (&outgoing, &incoming), plan);
+
     let mut notification = notification(bridge, &mut plan.report);
     let packet_limit = number(settings, "bridge_max_packet_size", &mut plan.report).filter(|bytes| *bytes > 0);
+
     // A sink or source holds pending messages, so its name must not depend on the other lines of the file.
     let name = unique_name(&bridge.value, plan);
     let mut add = |kind, name, body| plan.resources.push(Resource { at: bridge.at.clone(), kind, name, body });
+
     // The first resource owns the connection, so it gets the notification.
     let mut body_for = |routes: &Routes| {
         let mut body = connection.clone();
@@ -40,6 +44,7 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
         set(&mut body, "prefixes", (!routes.prefixes.is_empty()).then(|| routes.prefixes.clone()));
         body
     };
+
     for (part, filters) in (1..).zip(incoming.filters.chunks(FILTERS_PER_SOURCE_MAX)) {
         let mut body = body_for(&incoming);
         body["filters"] = filters.into();
@@ -49,22 +54,27 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
         set(&mut body, "clean_session", settings.is_true("cleansession").then_some(true));
         add("sources", format!("{name}.in.{part}"), body);
     }
+
     if outgoing.filters.is_empty() {
         return;
     }
+
     let sink = format!("{name}.out");
     let mut body = body_for(&outgoing);
+
     // As in Mosquitto, an unreachable remote broker must not block local publishers.
     body["when_full"] = "drop".into();
     body["key"] = "${topic}".into();
     body["strict_order"] = false.into();
     body["exact_client_id"] = true.into();
     body["resend_retained"] = true.into();
+
     set(&mut body, "client_id", client_id(settings));
     set(&mut body, "source", (!incoming.filters.is_empty()).then(|| format!("{name}.in.1")));
     set(&mut body, "clear_retain", (!sends_retain(settings)).then_some(true));
     set(&mut body, "packet_bytes_max", packet_limit);
     add("sinks", sink.clone(), body);
+
     for (rule, body) in rules(&sink, &outgoing.filters) {
         add("rules", rule, body);
     }
@@ -108,12 +118,14 @@ fn notification(Block { at, settings, .. }: &Block, report: &mut Report) -> Opti
     if settings.value("notifications") == Some("false") {
         return None;
     }
+
     let given = settings.get("notification_topic");
     let default = client_id(settings).map(|id| format!("$SYS/broker/connection/{id}/state"));
     let topic = given
         .map(|setting| setting.value.clone())
         .or(default)
         .filter(|_| !settings.is_true("notifications_local_only"));
+
     let reach = if topic.is_some() { "published only on the remote broker" } else { "not published" };
     let reason = format!("the connection state is {reach}; see `rollcall sinks list`, `sources list` and the alarms");
     report.differs(given.map_or(at, |setting| &setting.at), reason);
@@ -153,15 +165,19 @@ fn report_differences(bridge: &Block, connection: &Value, (outgoing, incoming): 
             "another bridge has the same address; messages that arrive through one are not sent back through the other",
         ),
     ];
+
     for (_, reason) in differences.into_iter().filter(|(applies, _)| *applies) {
         plan.report.differs(&bridge.at, reason);
     }
+
     if let Some(setting) = settings.get("bridge_alpn") {
         plan.report.skipped(&setting.at, "bridge_alpn: no ALPN is sent; for AWS IoT, use port 8883 instead of 443");
     }
+
     if let Some(setting) = settings.get("bridge_insecure").filter(|setting| setting.value == "true") {
         plan.report.skipped(&setting.at, "bridge_insecure: the certificate must match the host name in address");
     }
+
     if let Some(setting) = settings.get("start_type").filter(|setting| !setting.value.starts_with("automatic")) {
         plan.report.differs(&setting.at, "start_type: the bridge always connects and reconnects");
     }
@@ -212,17 +228,21 @@ fn connection(files: &dyn Files, settings: &Section, report: &mut Report) -> Res
     if settings.get("bridge_psk").is_some() {
         return Err("Rollcall does not support pre-shared keys".to_owned());
     }
+
     let addresses = settings.get("address").or(settings.get("addresses")).ok_or("it has no address")?;
     let mut all = addresses.value.split_ascii_whitespace().take_while(|word| !word.starts_with('#'));
     let address = all.next().filter(|first| !first.contains(['@', '/'])).ok_or("the address must be host:port")?;
     let has_tls = settings.get("bridge_cafile").or(settings.get("bridge_capath")).is_some()
         || settings.is_true("bridge_tls_use_os_certs");
     let version = if settings.value("bridge_protocol_version") == Some("mqttv50") { "5" } else { "3.1.1" };
+
     if let Some(setting) = settings.get("bridge_protocol_version").filter(|setting| setting.value == "mqttv31") {
         report.differs(&setting.at, "the bridge uses MQTT 3.1.1");
     }
+
     let scheme = if has_tls { "mqtts" } else { "mqtt" };
     let mut body = json!({"type": "mqtt", "url": url(scheme, address), "version": version});
+
     let others: Vec<&str> = all.collect();
     let usable = others.iter().filter(|other| !other.contains(['@', '/'])).take(FALLBACK_URLS_MAX);
     let fallbacks: Vec<String> = usable.map(|other| url(scheme, other)).collect();
@@ -232,32 +252,39 @@ fn connection(files: &dyn Files, settings: &Section, report: &mut Report) -> Res
             format!("at most {FALLBACK_URLS_MAX} further addresses are used, each as host:port"),
         );
     }
+
     if !fallbacks.is_empty() {
         let reason = "each connect tries the addresses in order, and a working connection stays at its address";
         report.differs(&addresses.at, reason);
         body["fallback_urls"] = fallbacks.into();
     }
+
     for field in ["username", "password"] {
         if let Some(value) = settings.value(&format!("remote_{field}")).or(settings.value(field)) {
             body[field] = value.into();
         }
     }
+
     set(
         &mut body,
         "keep_alive_s",
         number(settings, "keepalive_interval", report).map(|seconds| seconds.clamp(KEEP_ALIVE_S_MIN, u16::MAX.into())),
     );
+
     if let Some(setting) = settings.get("bridge_capath") {
         report.differs(&setting.at, "the directory is not read; bridge_cafile or else the public CAs are trusted");
     }
+
     for (key, field) in [("bridge_cafile", "ca"), ("bridge_certfile", "certificate")] {
         if let Some(setting) = settings.get(key).filter(|_| has_tls) {
             body["tls"][field] = read_certificates(files, &setting.path())?.into();
         }
     }
+
     if let Some(path) = settings.get("bridge_keyfile").filter(|_| has_tls).map(|setting| setting.path()) {
         let key = read_pem(files, &path)?.private_key().map_err(|error| format!("{}: {error}", path.display()))?;
         body["tls"]["key"] = key.into();
     }
+
     Ok(body)
 }

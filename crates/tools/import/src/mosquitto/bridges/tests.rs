@@ -18,6 +18,7 @@ fn a_bridge_becomes_a_source_and_a_sink_on_its_connection() {
     );
     let paths: Vec<_> = plan.resources.iter().map(|resource| format!("{}/{}", resource.kind, resource.name)).collect();
     assert_eq!(paths, ["sources/bridge-to-hq.in.1", "sinks/bridge-to-hq.out", "rules/bridge-to-hq.out.1"]);
+
     let [source, sink, rule] = [0, 1, 2].map(|index| &plan.resources[index].body);
     let expected = json!({
         "type": "mqtt", "url": "mqtt://hq:1884", "version": "3.1.1", "username": "edge", "password": "hunter2 x",
@@ -25,6 +26,7 @@ fn a_bridge_becomes_a_source_and_a_sink_on_its_connection() {
         "prefixes": [{"filter": "b/#", "remove": "b/", "add": "a/"}],
         "notification": {"topic": "$SYS/broker/connection/gate/state", "retain": true},
     });
+
     assert_eq!(*source, expected);
     assert_eq!(sink["source"], "bridge-to-hq.in.1");
     assert_eq!(sink["prefixes"], json!([{"filter": "up/#", "remove": "", "add": "site/1/"}]));
@@ -43,6 +45,7 @@ fn a_cloud_bridge_keeps_its_client_id_and_uses_no_extension() {
          notifications false\ntry_private false\nbridge_outgoing_retain false\nkeepalive_interval 30\n\
          topic $aws/things/thing/# both 1\n",
     );
+
     let expected = json!({
         "type": "mqtt", "url": "mqtt://cloud.example:443", "version": "3.1.1", "client_id": "thing", "keep_alive_s": 30,
         "clean_session": true, "drop_point_to_point": true, "filters": ["$aws/things/thing/#"],

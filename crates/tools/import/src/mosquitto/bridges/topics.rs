@@ -47,9 +47,11 @@ pub(super) fn routes(settings: &Section, report: &mut Report) -> (Routes, Routes
                 continue;
             }
         };
+
         if direction != "in" {
             outgoing.add_line(&local, local_prefix, remote_prefix);
         }
+
         let unsubscribes = direction == "out" && settings.value("bridge_attempt_unsubscribe") != Some("false");
         if unsubscribes && incoming.filters.contains(&remote) {
             incoming.filters.retain(|filter| *filter != remote);
@@ -59,6 +61,7 @@ pub(super) fn routes(settings: &Section, report: &mut Report) -> (Routes, Routes
                  filter is not imported; to receive it, set bridge_attempt_unsubscribe false and import again",
             );
         }
+
         if direction != "out" {
             // A source publishes under a root such as `$aws` only if a mapping adds that root.
             let rest_of_root = root(&local).strip_prefix(local_prefix).filter(|_| local.starts_with('$')).unwrap_or("");
@@ -67,6 +70,7 @@ pub(super) fn routes(settings: &Section, report: &mut Report) -> (Routes, Routes
                 &format!("{remote_prefix}{rest_of_root}"),
                 &format!("{local_prefix}{rest_of_root}"),
             );
+
             if may_be_point_to_point(&local) {
                 report.differs(
                     &setting.at,
@@ -74,6 +78,7 @@ pub(super) fn routes(settings: &Section, report: &mut Report) -> (Routes, Routes
                 );
             }
         }
+
         match qos {
             "0" if direction != "out" => report.differs(
                 &setting.at,
@@ -83,6 +88,7 @@ pub(super) fn routes(settings: &Section, report: &mut Report) -> (Routes, Routes
             _ => {}
         }
     }
+
     (outgoing, incoming)
 }
 
@@ -102,10 +108,12 @@ fn parse(value: &str) -> Result<Topic<'_>, &'static str> {
     let mut words = words.take_while(|word| !word.starts_with('#'));
     let direction = words.next().unwrap_or("out").to_ascii_lowercase();
     let qos = words.next().unwrap_or("0");
+
     let local_prefix = words.next().unwrap_or_default();
     let remote_prefix = words.next().unwrap_or_default();
     let local = format!("{local_prefix}{pattern}");
     let remote = format!("{remote_prefix}{pattern}");
+
     if !["in", "out", "both"].contains(&direction.as_str()) || !["0", "1", "2"].contains(&qos) {
         Err("expected a topic, a direction (in, out or both) and a QoS")
     } else if [&local, &remote]

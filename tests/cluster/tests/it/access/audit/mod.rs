@@ -30,6 +30,7 @@ fn await_logged(cluster: &Cluster, node: usize, expected: &[Value]) {
         for fields in &mut logged {
             fields.as_object_mut().unwrap().remove("message");
         }
+
         let position = fs::read_to_string(cluster.data_dir(node).join("audit-position")).unwrap_or_default();
         if logged == expected && position.contains(&expected.len().to_string()) { Ok(()) } else { Err(log) }
     });

@@ -102,6 +102,7 @@ fn write_routes(cluster: &Cluster) -> BTreeSet<String> {
             routes.insert(format!("{} {}", method.to_uppercase(), path.trim_start_matches("/api/v1/")));
         }
     }
+
     routes
 }
 
@@ -110,6 +111,7 @@ fn certificates() -> (String, String) {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "authority");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+
     let authority =
         CertifiedIssuer::self_signed(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
     let device = CertificateParams::default()
@@ -127,13 +129,16 @@ fn requests(cluster: &Cluster, target: &HttpTarget) -> String {
         if let Some(url) = body.get_mut("url") {
             *url = json!(if path == "sinks" { "http://$http/" } else { "mqtt://$mqtt" });
         }
+
         lines.push(format!("PUT {path}/{{name}} default put_resource {body}"));
         lines.push(format!("DELETE {path}/{{name}} default delete_resource null"));
     }
+
     let fleet = json!({"section": "fleets", "name": "trucks", "fields": {"client_ids": ["truck-*"]}, "references": []});
     let mut manifest = json!({"manifest": {"sections": [], "entries": [fleet]}});
     let plan = parsed(&api(cluster, 0, "POST", "manifest/plan", &manifest));
     manifest["planned"] = json!([plan["changes"][0]["target"]]);
+
     let (authority, device) = certificates();
     lines
         .join("\n")
@@ -164,19 +169,24 @@ fn every_write_route_leaves_a_record_or_is_a_named_exception() {
         let [method, route, value, action, body] = line.splitn(5, ' ').collect::<Vec<_>>()[..] else {
             panic!("{line}")
         };
+
         let path: Vec<&str> = route.split('/').map(|part| if part.starts_with('{') { value } else { part }).collect();
         let path = path.join("/").replace("$id", &id).replace("$ca", &authority);
+
         // The first count also proves that the filter knows an action that has no record yet.
         let count = || records(&cluster, 0, &format!("action={action}")).len();
         let before = count();
         let response = api(&cluster, 0, method, &path, &serde_json::from_str::<Value>(body).unwrap());
         assert!(count() > before, "{line} left no record: {} {}", response.status, response.text());
+
         if let Some(created) = serde_json::from_slice::<Value>(&response.body).unwrap_or_default()["id"].as_str() {
             id = created.to_owned();
         }
+
         if action == "register_authority" {
             authority.clone_from(&id);
         }
+
         unchecked.remove(&format!("{method} {}", route.split('?').next().unwrap()));
     }
     assert!(unchecked.is_empty(), "add these routes to REQUESTS, or name them as exceptions: {unchecked:?}");

@@ -25,6 +25,7 @@ pub(crate) fn tls_keys(folder: &Path, own: &Identity, ca: (&str, &str)) -> Strin
 fn postgres_is_used_only_with_a_trusted_certificate() {
     let ca = authority("database");
     let folder = tempfile::tempdir().unwrap();
+
     let Identity { certificate, key } = identity(&ca, "localhost");
     let options = PostgresOptions {
         tls: Some(TlsIdentity { certificate, key }),
@@ -34,14 +35,17 @@ fn postgres_is_used_only_with_a_trusted_certificate() {
     };
     let Some(postgres) = Postgres::start("logins over TLS", &options) else { return };
     postgres.query("CREATE TABLE mqtt_user AS SELECT 'ada' AS username, md5('secret') AS password_hash");
+
     let cluster = Cluster::start(one_node(format!(
         "[auth]\nauthenticators = ['postgres']\n[auth.postgres]\nacl_query = 'none'\n\
          url = 'postgres://{USERNAME}@localhost:{}/{DATABASE}'\n{}",
         postgres.port(),
         tls_keys(folder.path(), &identity(&ca, USERNAME), ("ca_file", &authority("other").pem()))
     )));
+
     let connect = account_connect(("ada", "secret"), Version::V5, "car");
     assert_eq!(Connection::connect(cluster.nodes[0].addresses.mqtt, &connect).err(), Some(Refused::Code(0x88)));
+
     std::fs::write(folder.path().join("ca_file"), ca.pem()).unwrap();
     assert_eq!(log_in(&cluster, 0, &connect).err(), None);
 }
@@ -52,12 +56,14 @@ fn a_refresh_reaches_an_open_https_connection() {
     let folder = tempfile::tempdir().unwrap();
     let service = HttpTarget::start([127, 0, 0, 1].into());
     service.respond_with(|_| Some(204));
+
     let https = SocketAddr::from(([127, 0, 0, 1], ports::free()));
     let more = format!(
         "[auth]\nauthenticators = ['http']\n[auth.http]\nurl = '{}'\n[[listeners.tls]]\n{}",
         service.url(),
         tls_keys(folder.path(), &identity(&ca, "localhost"), ("client_ca_file", &ca.pem()))
     );
+
     let cluster = Cluster::start(Options { listeners: format!("https = '{https}'\n"), ..one_node(more) });
     let device = identity(&ca, "car");
     let mut query = http::keep_alive_tls(https, (&ca.pem(), Some(&device)), &http::status_target("car")).unwrap();
@@ -68,8 +74,10 @@ fn a_refresh_reaches_an_open_https_connection() {
         })
     };
     assert_eq!(status(), 200);
+
     service.respond_with(|_| Some(403));
     assert_eq!(status(), 200, "the connection keeps its login");
+
     deadline::until("the refresh succeeds", SOON, || refresh(&cluster, &[]));
     assert_eq!(status(), 401);
 }

@@ -84,15 +84,19 @@ fn prove(world: &World, client_id: &str, username: &str, password: &str) -> (u8,
     let mut body = b"\x00\x04MQTT\x05\x02\x01\x2c".to_vec();
     body.push(u8::try_from(properties.len()).unwrap());
     body.extend(properties);
+
     body.extend(u16::try_from(client_id.len()).unwrap().to_be_bytes());
     body.extend(client_id.bytes());
     connection.send(&rollcall_test_cluster::mqtt::packet(0x10, &body)).unwrap();
+
     let (kind, code, challenge) = exchanged(&mut connection);
     assert_eq!((kind, code), (15, 0x18), "{challenge}");
+
     connection.send(&auth_packet(0x18, &scram::last(username, password, &challenge).unwrap())).unwrap();
     let (kind, code, data) = exchanged(&mut connection);
     assert_eq!(kind, kind::CONNACK);
     assert_eq!(data.starts_with("v="), code == 0, "the server proves itself as well");
+
     (code, connection)
 }
 
@@ -104,12 +108,14 @@ fn every_authenticator_accepts_valid_and_rejects_invalid_credentials() {
     let good = secret_token(&claims("rollcall", in_an_hour));
     let expired = secret_token(&claims("rollcall", now_s() - 5));
     let for_others = secret_token(&claims("others", in_an_hour));
+
     let forged = encode(
         &Header::new(Algorithm::HS256),
         &claims("rollcall", in_an_hour),
         &EncodingKey::from_secret(b"another secret that is long enough, too"),
     )
     .unwrap();
+
     let of_set = world.token(&json!({"sub": "device-7", "exp": in_an_hour}));
     let expired_of_set = world.token(&json!({"sub": "device-7", "exp": now_s() - 5}));
     let table = [
@@ -131,11 +137,13 @@ fn every_authenticator_accepts_valid_and_rejects_invalid_credentials() {
         ("http, broken off", (Some("web-cut"), Some("p")), UNAVAILABLE),
         ("absent", (None, None), BAD_CREDENTIALS),
     ];
+
     for version in VERSIONS {
         for (place, (what, pair, code)) in table.into_iter().enumerate() {
             assert_code(world.connect(version, &format!("row-{place}"), pair), code, version, what);
         }
     }
+
     // Whose session it is, the token says and not CONNECT; an account of another authenticator cannot take it.
     let held = world.connect(Version::V5, "held", (Some("x"), Some(&good))).unwrap();
     for version in VERSIONS {
@@ -143,6 +151,7 @@ fn every_authenticator_accepts_valid_and_rejects_invalid_credentials() {
         assert_code(user, NOT_AUTHORIZED, version, "a session of a token's account");
     }
     assert_code(world.connect(Version::V5, "held", (Some("y"), Some(&of_set))), WELCOME, Version::V5, "its own");
+
     drop(held);
 
     assert_eq!(prove(&world, "scram", "stranger", "p").0, 0x87);
@@ -154,6 +163,7 @@ fn every_authenticator_accepts_valid_and_rejects_invalid_credentials() {
         connection.send(&auth_packet(0x19, &scram::first(USER.0))).unwrap();
         let (_, _, challenge) = exchanged(&mut connection);
         connection.send(&auth_packet(0x18, &scram::last(USER.0, password, &challenge).unwrap())).unwrap();
+
         match ends {
             false => assert_eq!(exchanged(&mut connection).1, 0),
             true => assert_closed(&mut connection, 0x87, SOON),
@@ -168,14 +178,17 @@ fn a_device_is_authenticated_only_while_its_certificate_is_valid() {
     let registered = world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
     let by_hand = identity(&world.works, "device-1");
     let stranger = identity(&authority("stranger"), "device-2");
+
     let given = json!({"certificate": by_hand.certificate, "client_id": "device-1"});
     let one = world.call("POST", "certificates", &given);
     assert_eq!(one["authority"], registered["id"]);
+
     let path = format!("certificates/{}", one["id"].as_str().unwrap());
     for version in VERSIONS {
         let as_device = |client_id: &str| world.connect_tls(version, client_id, Some(&by_hand), (None, None));
         assert_code(as_device("device-1"), WELCOME, version, "x509, right");
         assert_code(as_device("device-9"), BAD_CREDENTIALS, version, "x509, another client id");
+
         let user = world.connect_tls(version, "user", None, (Some(USER.0), Some(USER.1)));
         assert_code(user, WELCOME, version, "x509, absent");
         assert_code(
@@ -184,8 +197,10 @@ fn a_device_is_authenticated_only_while_its_certificate_is_valid() {
             version,
             "nothing at all",
         );
+
         let unknown = world.connect_tls(version, "device-2", Some(&stranger), (None, None));
         assert!(matches!(unknown, Err(Refused::NoConnack(_))), "no authority of this node signed it");
+
         let over = identity_until(&world.works, "device-4", SystemTime::now() - Duration::from_secs(5));
         let over = world.connect_tls(version, "device-4", Some(&over), (None, None));
         assert!(matches!(over, Err(Refused::NoConnack(_))), "x509, expired");
@@ -193,31 +208,38 @@ fn a_device_is_authenticated_only_while_its_certificate_is_valid() {
         let first_seen = identity(&world.works, "device-3");
         let just_in_time = || world.connect_tls(version, "device-3", Some(&first_seen), (None, None));
         assert_code(just_in_time(), BAD_CREDENTIALS, version, "x509, waiting");
+
         let event = event_of(&mut events, "$events/certificate_registered", "device-3");
         assert_eq!((text(&event, "common_name"), text(&event, "state")), ("device-3", "PENDING_ACTIVATION"));
         assert_eq!(
             event_of(&mut events, "$events/certificate_rejected", "device-3")["certificate"],
             event["certificate"]
         );
+
         let state = |state: &str| {
             world.call("PUT", &format!("certificates/{}", text(&event, "certificate")), &json!({ "state": state }))
         };
         assert_eq!(state("ACTIVE")["source"], "JITP");
+
         let mut connected = just_in_time().unwrap();
         connected.ping().unwrap();
         state("REVOKED");
         assert_closed(&mut connected, 0x87, SOON);
         assert_code(just_in_time(), BAD_CREDENTIALS, version, "x509, revoked");
     }
+
     let mut connected = world.connect_tls(Version::V5, "device-1", Some(&by_hand), (None, None)).unwrap();
     let authority = format!("certificate-authorities/{}", registered["id"].as_str().unwrap());
     world.call("PUT", &authority, &json!({"state": "INACTIVE"}));
     assert_closed(&mut connected, 0x87, SOON);
+
     world.call("PUT", &authority, &json!({"state": "ACTIVE"}));
     assert_code(world.connect_quic("device-1", None), BAD_CREDENTIALS, Version::V5, "QUIC without a certificate");
+
     let mut over_quic = world.connect_quic("device-1", Some(&by_hand)).unwrap();
     world.call("PUT", &path, &json!({"state": "INACTIVE"}));
     assert_closed(&mut over_quic, 0x87, SOON);
+
     let inactive = world.connect_tls(Version::V5, "device-1", Some(&by_hand), (None, None));
     assert_code(inactive, BAD_CREDENTIALS, Version::V5, "x509, inactive");
 }
@@ -228,6 +250,7 @@ fn signed_otherwise(pem: &str) -> String {
     let order: Vec<u8> = (0..32).map(|at| u8::from_str_radix(&order[2 * at..2 * at + 2], 16).unwrap()).collect();
     let body: String = pem.lines().filter(|line| !line.starts_with("-----")).collect();
     let der = STANDARD.decode(body).unwrap();
+
     // A sequence of what is signed, the algorithm, and a bit string with two integers.
     let length = |at: usize| match der[at + 1] {
         0x82 => (at + 4, usize::from(u16::from_be_bytes([der[at + 2], der[at + 3]]))),
@@ -236,11 +259,13 @@ fn signed_otherwise(pem: &str) -> String {
     };
     let behind = |at: usize| length(at).0 + length(at).1;
     let signed = &der[length(0).0..behind(behind(length(0).0))];
+
     let bits = behind(behind(length(0).0));
     let first = length(length(bits).0 + 1).0;
     let r = &der[first..behind(first)];
     let s = &der[length(behind(first)).0..];
     let s: Vec<u8> = [vec![0; 33 - s.len()], s.to_vec()].concat();
+
     let mut other = vec![0; 32];
     let mut borrowed = 0;
     for at in (0..32).rev() {
@@ -248,12 +273,14 @@ fn signed_otherwise(pem: &str) -> String {
         other[at] = u8::try_from(difference.rem_euclid(256)).unwrap();
         borrowed = i16::from(difference < 0);
     }
+
     let other = &other[other.iter().position(|byte| *byte > 0).unwrap()..];
     let wrapped = |tag: u8, body: &[u8]| {
         let length = u16::try_from(body.len()).unwrap().to_be_bytes();
         let length = if body.len() < 128 { vec![length[1]] } else { vec![0x82, length[0], length[1]] };
         [&[tag][..], &length, body].concat()
     };
+
     let sign = if other[0] >= 0x80 { &[0][..] } else { &[] };
     let pair = wrapped(0x30, &[r, &wrapped(0x02, &[sign, other].concat())].concat());
     let der = wrapped(0x30, &[signed, &wrapped(0x03, &[&[0][..], &pair].concat())].concat());
@@ -264,21 +291,27 @@ fn signed_otherwise(pem: &str) -> String {
 fn a_certificate_stays_revoked_after_deletion_or_reencoding() {
     let world = world();
     world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
+
     let device = identity(&world.works, "device-1");
     let other = Identity { certificate: signed_otherwise(&device.certificate), ..device.clone() };
     let one = world.call("POST", "certificates", &json!({"certificate": device.certificate}));
     let path = format!("certificates/{}", one["id"].as_str().unwrap());
     let connect = |device: &Identity| world.connect_tls(Version::V5, "device-1", Some(device), (None, None));
     assert_code(connect(&device), WELCOME, Version::V5, "registered");
+
     world.call("PUT", &path, &json!({"state": "REVOKED"}));
     assert_eq!(world.refused("DELETE", &path), (409, "certificate_revoked".to_owned()));
+
     for identity in [&device, &other] {
         assert_code(connect(identity), BAD_CREDENTIALS, Version::V5, "revoked");
     }
+
     let listed = world.call("GET", "certificates", &Value::Null);
     assert_eq!(listed["certificates"].as_array().unwrap().len(), 1, "{listed}");
+
     // Of another device it is registered as ever.
     assert_code(connect(&identity(&world.works, "device-2")), BAD_CREDENTIALS, Version::V5, "waits");
+
     let listed = world.call("GET", "certificates", &Value::Null);
     assert_eq!(listed["certificates"].as_array().unwrap().len(), 2, "{listed}");
 }
@@ -287,17 +320,20 @@ fn a_certificate_stays_revoked_after_deletion_or_reencoding() {
 fn a_revoked_certificate_is_rejected_even_if_registration_is_optional() {
     let world = world::world_accepting("any");
     world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
+
     let device = identity(&world.works, "device-1");
     let other = Identity { certificate: signed_otherwise(&device.certificate), ..device.clone() };
     let connect = |device: &Identity| world.connect_tls(Version::V5, "device-1", Some(device), (None, None));
     let mut connected = rollcall_test_cluster::deadline::until("the listener trusts the CA", SOON, || {
         connect(&device).map_err(|why| format!("{why:?}"))
     });
+
     let mut reencoded = world.connect_tls(Version::V5, "reencoded", Some(&other), (None, None)).unwrap();
     let one = world.call("POST", "certificates", &json!({"certificate": device.certificate}));
     world.call("PUT", &format!("certificates/{}", text(&one, "id")), &json!({"state": "REVOKED"}));
     assert_closed(&mut connected, 0x87, SOON);
     assert_closed(&mut reencoded, 0x87, SOON);
+
     for identity in [&device, &other] {
         assert_code(connect(identity), BAD_CREDENTIALS, Version::V5, "revoked");
     }
@@ -307,13 +343,16 @@ fn a_revoked_certificate_is_rejected_even_if_registration_is_optional() {
 fn a_connection_closes_when_its_certificate_expires() {
     let world = world();
     world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
+
     let mut events = watcher(&world.cluster, 0, "events", "$events/client_disconnected", 1);
     for (version, client_id) in VERSIONS.into_iter().zip(["ending-v31", "ending-v311", "ending-v5"]) {
         let device = identity_until(&world.works, client_id, SystemTime::now() + Duration::from_secs(4));
         world.call("POST", "certificates", &json!({"certificate": device.certificate}));
+
         let mut connection = world.connect_tls(version, client_id, Some(&device), (None, None)).unwrap();
         connection.ping().unwrap();
         assert_closed(&mut connection, 0x87, SOON);
+
         let event = event_of(&mut events, "$events/client_disconnected", client_id);
         assert_eq!(text(&event, "reason"), "authentication_expired");
     }
@@ -322,6 +361,7 @@ fn a_connection_closes_when_its_certificate_expires() {
 #[test]
 fn the_http_service_receives_the_user_properties() {
     let world = world();
+
     // CONNECT with a user name, a password, and one user property.
     let connect = |region: &str| {
         let text = |text: &str| [&u16::try_from(text.len()).unwrap().to_be_bytes()[..], text.as_bytes()].concat();
@@ -331,6 +371,7 @@ fn the_http_service_receives_the_user_properties() {
         let body = [&head[..], &length, &property, &text("c"), &text("web-region"), &text("p")].concat();
         let mut connection = Connection::open(world.cluster.nodes[0].addresses.mqtt, Version::V5).unwrap();
         connection.send(&rollcall_test_cluster::mqtt::packet(0x10, &body)).unwrap();
+
         match connection.next(SOON) {
             Arrival::Packet(packet) if packet.kind() == kind::CONNACK => packet.body[1],
             other => panic!("no CONNACK but {other:?}"),
@@ -343,21 +384,26 @@ fn the_http_service_receives_the_user_properties() {
 fn a_certificate_authenticates_https_queries_and_publishes_until_revoked() {
     let world = world();
     world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
+
     let device = identity(&world.works, "device-1");
     let given = json!({"certificate": device.certificate, "client_id": "device-1"});
     let registered = world.call("POST", "certificates", &given);
     let status = "/client-id/device-1/status";
+
     let answered = (200, String::new());
     let refused = (401, "unauthorized".to_owned());
     assert_eq!(world.ask_tls(status, Some(&device)), answered);
     assert_eq!(world.ask_tls("/topics/up?qos=1", Some(&device)), answered, "as the client of its common name");
     assert_eq!(world.ask_tls(&format!("{status}?client_id=device-9"), Some(&device)), refused, "not its own");
     assert_eq!(world.ask_tls(status, None), refused);
+
     let unknown = identity(&world.works, "device-2");
     assert_eq!(world.ask_tls(status, Some(&unknown)), refused, "it waits to be activated");
+
     let path = format!("certificates/{}", registered["id"].as_str().unwrap());
     world.call("PUT", &path, &json!({"state": "REVOKED"}));
     assert_eq!(world.ask_tls(status, Some(&device)), refused);
+
     let query = |trusted: &str| http::request_tls(world.https, (trusted, Some(&device)), "POST", status, &[]);
     let problem = query(&world.server_authority.pem()).unwrap().text();
     assert!(problem.contains("revoked") && !problem.contains("password"), "{problem}");
@@ -382,6 +428,7 @@ fn a_token_carries_access_rules_and_its_expiry_closes_the_connection() {
         ]);
         let claims = json!({"sub": "device-7", "aud": "rollcall", "exp": now_s() + 3, "acl": acl});
         let token = secret_token(&claims);
+
         // MQTT 3 has no password without a user name.
         let username = (version != Version::V5).then_some("");
         let mut connection = world.connect(version, client_id, (username, Some(&token))).unwrap();
@@ -392,6 +439,7 @@ fn a_token_carries_access_rules_and_its_expiry_closes_the_connection() {
             assert_eq!(published("up/other", &mut connection).unwrap(), 0x87);
         }
         assert_closed(&mut connection, 0x87, SOON);
+
         let event = event_of(&mut events, "$events/client_disconnected", client_id);
         assert_eq!((text(&event, "reason"), text(&event, "username")), ("authentication_expired", "device-7"));
         assert_code(world.connect(version, client_id, (Some("x"), Some(&token))), BAD_CREDENTIALS, version, "over");

@@ -32,6 +32,7 @@ fn start_provider(key: &KeyPair) -> String {
         "device_code": "d", "user_code": "u", "verification_uri": url, "expires_in": 60, "interval": 1,
     })
     .to_string();
+
     let respond = move |mut stream: TcpStream| -> io::Result<u64> {
         stream.read_exact(&mut [0])?;
         write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{document}", document.len())?;
@@ -58,13 +59,16 @@ fn a_sign_in_works_on_every_node_until_its_rule_is_withdrawn() {
             });
         }
     };
+
     let statuses = |token: &str, path: &str| {
         let header = format!("Bearer {token}");
         [2, 1, 0].map(|node| call_as(&cluster, (node, header.as_str()), "GET", path, &[], &Value::Null).status)
     };
+
     let read = |path: &str| parsed(&call(&cluster, (0, ADMIN), "GET", path, &Value::Null));
     let put_user = |path: &str| call(&cluster, (0, ADMIN), "PUT", path, &json!({"password": "seven green kettles"}));
     assert_eq!(put_user("users/sso%3Aold").status, 201);
+
     let plan_rejects = |name: &str| {
         let entry = json!({"section": "users", "name": name, "fields": {}, "references": ["password"]});
         let body = json!({"manifest": {"sections": ["users"], "entries": [entry]}});
@@ -72,12 +76,15 @@ fn a_sign_in_works_on_every_node_until_its_rule_is_withdrawn() {
         plan["errors"].to_string().contains("must not start with sso:")
     };
     assert!(!plan_rejects("sso:new"));
+
     admit(&["ops"]);
     assert_eq!(["sso:old", "sso:new"].map(plan_rejects), [false, true]);
     assert_eq!(put_user("users/sso%3Aold").status, 200);
     assert!(put_user("users/sso%3Anew").text().contains("must not start with sso:"));
+
     let second = json!({"issuer": issuer, "client_id": "other", "rules": []});
     assert!(call(&cluster, (0, ADMIN), "PUT", "dry-run/sso-providers/other", &second).text().contains("sso:old"));
+
     let rejection = |token: &str| {
         let header = format!("Bearer {token}");
         call_as(&cluster, (0, header.as_str()), "GET", "nodes", &[], &Value::Null).text()
@@ -126,12 +133,14 @@ fn a_sign_in_works_on_every_node_until_its_rule_is_withdrawn() {
 fn a_rule_with_fleets_raises_the_metrics_alarm(cluster: &Cluster, issuer: &str) {
     let alarms = || call(cluster, (0, ADMIN), "GET", "alarms", &Value::Null).text();
     assert!(!alarms().contains("metrics_exposed"));
+
     let rule = json!({"claims": {"groups": "ops"}, "role": "viewer", "fleets": ["trucks"]});
     let provider = json!({"issuer": issuer, "client_id": "console", "rules": [rule]});
     for (path, body) in [("fleets/trucks", json!({"client_ids": ["truck-*"]})), ("sso-providers/staff", provider)] {
         let response = call(cluster, (0, ADMIN), "PUT", path, &body);
         assert!(response.status < 300, "{path}: {}", response.text());
     }
+
     deadline::until("the alarm is raised", SOON, || {
         let listed = alarms();
         if listed.contains("metrics_exposed") { Ok(()) } else { Err(listed) }

@@ -71,6 +71,7 @@ fn service() -> SocketAddr {
             }
         })
         .unwrap();
+
     address
 }
 
@@ -84,6 +85,7 @@ fn answer(mut stream: TcpStream) -> std::io::Result<()> {
         }
         read.extend(&bytes[..count]);
     }
+
     let request = String::from_utf8_lossy(&read);
     let (status, body) = match () {
         () if request.contains(r#""username":"web-good","password":"p""#)
@@ -107,6 +109,7 @@ fn answer(mut stream: TcpStream) -> std::io::Result<()> {
         () if request.contains("web-region") => (200, r#"{"result":"deny"}"#),
         () => (200, r#"{"result":"ignore"}"#),
     };
+
     let head = format!("HTTP/1.1 {status} X\r\ncontent-type: application/json\r\nconnection: close\r\n");
     stream.write_all(format!("{head}content-length: {}\r\n\r\n{body}", body.len()).as_bytes())
 }
@@ -123,14 +126,17 @@ pub(super) fn world_accepting(devices: &str) -> World {
     let server = identity(&server_authority, "localhost");
     let certificate = folder.path().join("server.pem");
     let key = folder.path().join("server.key");
+
     std::fs::write(&certificate, &server.certificate).unwrap();
     std::fs::write(&key, &server.key).unwrap();
+
     let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let text = |bytes: &[u8]| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes);
     let (x, y) = pair.der_bytes()[1..].split_at(32);
     let set = json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": "k1", "x": text(x), "y": text(y)}]});
     let token_key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
     let [mqtts, https] = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], ports::free())));
+
     let more = format!(
         r##"[auth]
 authenticators = ["x509", "jwt", "jwks", "http", "users", "scram"]
@@ -156,6 +162,7 @@ client_certificate_optional = true
         certificate = certificate.display(),
         key = key.display(),
     );
+
     let listeners = format!("mqtts = \"{mqtts}\"\nquic = \"{mqtts}\"\nhttps = \"{https}\"\n");
     let options = Options { nodes: 1, partitions: 1, replicas: 1, listeners, more, ..Options::beside_others() };
     World { cluster: Cluster::start(options), mqtts, https, server_authority, works, token_key, _folder: folder }

@@ -72,6 +72,7 @@ impl Sender {
             Way::Tls => Connection::open_tls(self.mqtts, version, &self.authority, Some(&self.certificate)),
             Way::Quic => Connection::open_quic(self.mqtts, version, &self.authority, Some(&self.certificate)),
         };
+
         let (username, password) = self.login.as_ref().map(|(name, password)| (*name, password.as_str())).unzip();
         let mut connection = opened.unwrap();
         let connect = Connect::new(version, id).account(username, password);
@@ -82,6 +83,7 @@ impl Sender {
             Err(Refused::Code(code)) => code,
             Err(other) => panic!("{other:?}"),
         };
+
         match code {
             0 => Decision::Allowed,
             5 | 0x87 => Decision::Denied,
@@ -97,6 +99,7 @@ impl Sender {
             None => http::request_tls(self.https, (&self.authority, Some(&self.certificate)), "POST", target, &[]),
         }
         .unwrap();
+
         match response.status {
             200 => Decision::Allowed,
             401 => Decision::Unauthenticated,
@@ -122,6 +125,7 @@ fn cases(patterns: &[String]) -> Vec<(&'static str, String, bool)> {
         .into_iter()
         .chain([("p2p", true), ("reserved", false)])
         .map(|(id, usable)| (id, format!("own/{id}/lock"), usable));
+
     let decide = |(id, topic, is_usable): (&'static str, String, bool)| {
         let covers = |pattern: &String| {
             let filter = pattern.replace("${clientid}", id);
@@ -131,6 +135,7 @@ fn cases(patterns: &[String]) -> Vec<(&'static str, String, bool)> {
         let is_allowed = is_usable && patterns.iter().any(covers);
         (id, topic, is_allowed)
     };
+
     by_topic.chain(by_id).map(decide).collect()
 }
 
@@ -143,13 +148,16 @@ fn start(source: Source<'_>, patterns: &[String], folder: &std::path::Path) -> (
         limits: &[("client_connects_per_minute", 0), ("client_takeovers_per_minute", 0)],
         ..one_node(format!("{}[[listeners.tls]]\n{tls}", source.configuration()))
     });
+
     put_rule(
         &cluster,
         "policies/owner",
         &json!({"effect": "allow", "actions": ["pub", "sub"], "resources": ["#"], "username": USER.0}),
     );
+
     put_rule(&cluster, "policies/connect", &json!({"effect": "allow", "actions": ["connect"]}));
     assert!(api(&cluster, 0, "DELETE", "policies/all-others-may", &Value::Null).status < 300);
+
     put_rule(&cluster, "device-identities/reserved", &json!({}));
     let addresses = cluster.nodes[0].addresses;
     let login = source.grant(&cluster, patterns);
@@ -160,6 +168,7 @@ fn check(source: Source<'_>) {
     let patterns = generate_patterns();
     let folder = tempfile::tempdir().unwrap();
     println!("{patterns:?} with\n{}", source.configuration());
+
     let (cluster, sender) = start(source, &patterns, folder.path());
     let mut owner = occupy_client_ids(&cluster);
     let mut lock = subscribed(&cluster, 0, &user_connect(Version::V5, "lock"), "#", 1);
@@ -168,6 +177,7 @@ fn check(source: Source<'_>) {
             assert_eq!(sender.send(way, "free", "meter/x/lock"), Decision::Unauthenticated);
             continue;
         }
+
         for (id, topic, is_allowed) in cases(&patterns) {
             // The client that a point-to-point message names also gets it as a subscriber.
             let copies = if names_p2p(&topic) && !matches!(way, Way::Call) { 2 } else { 1 };
@@ -179,6 +189,7 @@ fn check(source: Source<'_>) {
                 }
             });
         }
+
         owner.publish_acknowledged("end", b"", false).unwrap();
         assert_eq!(next_message(&mut lock, WITHIN).topic, "end", "{way:?} has delivered a denied message");
     }

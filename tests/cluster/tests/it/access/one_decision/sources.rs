@@ -83,6 +83,7 @@ impl Source<'_> {
                 encode(&Header::default(), &claims, &EncodingKey::from_secret(TOKEN_SECRET.as_bytes())).unwrap(),
             ))
         };
+
         match self {
             Source::TokenRules => return token(acl(patterns)),
             Source::TokenTopics => return token(json!({"pub": patterns})),
@@ -124,9 +125,11 @@ impl Source<'_> {
                 ));
             }
         }
+
         if self.works_over_http() {
             put_rule(cluster, &format!("users/{USERNAME}"), &json!({"password": PASSWORD, "role": "client"}));
         }
+
         Some((USERNAME, PASSWORD.to_owned()))
     }
 }

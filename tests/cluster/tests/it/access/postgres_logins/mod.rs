@@ -69,8 +69,10 @@ fn store_pbkdf2_hashes(postgres: &Postgres, devices: usize, percent: usize) {
             password.as_bytes(),
             &mut hash,
         );
+
         format!("({n}, 'PBKDF2$sha512${iterations}${}${}')", STANDARD.encode(salt), STANDARD.encode(hash))
     };
+
     for rows in (0..devices).map(row).collect::<Vec<_>>().chunks(500) {
         let rows = rows.join(",");
         postgres
@@ -85,10 +87,13 @@ fn check_device(cluster: &Cluster, n: usize) -> Connection {
     let [down, other_down] = [n, n + 1].map(|n| format!("down/{n}"));
     let filters = [down.as_str(), other_down.as_str(), up.as_str(), "down/+"].map(|filter| (filter, 1));
     device.send(&subscribe(Version::V5, 1, &filters)).unwrap();
+
     let suback = next_packet(&mut device);
     assert!(suback.body.ends_with(&[1, NOT_AUTHORIZED, NOT_AUTHORIZED, NOT_AUTHORIZED]), "{n}: {suback:?}");
+
     let codes = [up, other_up, down].map(|topic| device.publish_acknowledged(&topic, b"1", false).unwrap());
     assert!(matches!(codes, [0 | 0x10, NOT_AUTHORIZED, NOT_AUTHORIZED]), "{n}: {codes:?}");
+
     device
 }
 
@@ -104,30 +109,36 @@ fn check_fleet(cluster: &Cluster, devices: usize) -> Vec<Connection> {
 #[test]
 fn devices_log_in_from_each_layout_with_their_own_permissions() {
     let Some(postgres) = Postgres::start("logins from each layout", &PostgresOptions::default()) else { return };
+
     let (devices, nodes) = size("ROLLCALL_FLEET_DEVICES").map_or((20, 1), |devices| (devices, 3_u16));
     let percent = size("ROLLCALL_LOGIN_DEFAULT_COST_PERCENT").unwrap_or(2);
     let mut layouts = LAYOUTS.to_vec();
     layouts.retain(|(name, _)| std::env::var("ROLLCALL_LOGIN_LAYOUT").ok().is_none_or(|wanted| wanted == *name));
     assert!(!layouts.is_empty(), "ROLLCALL_LOGIN_LAYOUT names no layout");
     assert!(open_files::raised() > devices, "raise the limit on open files");
+
     postgres.query(&format!(
         "CREATE EXTENSION IF NOT EXISTS pgcrypto;
          CREATE VIEW devices AS SELECT n, 'user-' || n AS username, 'secret-' || n AS password, 'car-' || n AS client_id,
              n % 100 < {percent} AS has_default_cost FROM generate_series(0, {devices} - 1) n"
     ));
+
     for (layout, tables) in layouts {
         postgres.query(&format!("DROP TABLE IF EXISTS mqtt_user, mqtt_acl;\n{tables} ANALYZE"));
         if layout == "go_auth" {
             store_pbkdf2_hashes(&postgres, devices, percent);
         }
+
         let more = format!("{}layout = \"{layout}\"\n", configuration(&postgres.address()));
         let base = if nodes == 1 { Options::beside_others() } else { Options::server_defaults() };
         let cluster = Cluster::start(Options { nodes: nodes.into(), replicas: nodes, more, ..base });
         let began = Instant::now();
         let _connected = check_fleet(&cluster, devices);
+
         let logins = began.elapsed();
         let refreshed = deadline::until("the refresh succeeds", WITHIN, || refresh(&cluster, &[]));
         assert!(refreshed.contains(&format!("0 changed, 0 revoked, {devices} unchanged")), "{layout}: {refreshed}");
+
         println!("{layout}: {devices} devices checked in {logins:.1?}, refreshed in {:.1?}", began.elapsed() - logins);
         for account in [("user-0", "secret-1"), ("user-3", ""), ("nobody", "secret-0"), ("' OR '' = '", "secret-0")] {
             let rejected = log_in(&cluster, 0, &account_connect(account, Version::V5, "intruder"));

@@ -17,6 +17,7 @@ const TABLE: &str = r#"CREATE TABLE vmq_auth_acl AS
 fn modifiers_rewrite_messages_wills_and_subscriptions() {
     let Some(postgres) = Postgres::start("modifiers", &PostgresOptions::default()) else { return };
     postgres.query(TABLE);
+
     let cluster = Cluster::start(one_node(configuration(&postgres.address()) + "layout = 'vernemq'\n"));
     let mut backend = subscribed(&cluster, 0, &user_connect(Version::V5, "backend"), "up/#", 2);
     let connect = persistent(Version::V5, "car").account(Some("ada"), Some("secret")).will("up/will", "gone", 0, false);
@@ -28,9 +29,11 @@ fn modifiers_rewrite_messages_wills_and_subscriptions() {
             let packet = next_packet(&mut car);
             car.settle(&packet, &mut waiting);
         }
+
         let message = next_message(&mut backend, WITHIN);
         assert_eq!((message.topic.as_str(), message.payload.as_slice(), message.qos), ("up/new/1", &b"new"[..], 1));
     }
+
     car.publish("up/same", b"old").unwrap();
     assert_hears(&mut backend, "up/same", b"old", WITHIN);
     assert_eq!(car.publish_acknowledged("up/new/1", b"new", false), Ok(NOT_AUTHORIZED));

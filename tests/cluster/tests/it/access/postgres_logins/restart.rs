@@ -53,11 +53,13 @@ fn a_match_survives_a_kill_but_not_a_new_password_or_the_switch() {
 fn a_match_on_one_node_needs_no_hash_on_another() {
     let Some(postgres) = Postgres::start("logins after a failover", &PostgresOptions::default()) else { return };
     postgres.query(TABLE);
+
     let cluster =
         Cluster::start(Options { more: configuration(&postgres.address()) + SETTINGS, ..Options::beside_others() });
     let car = account_connect(("car", "old"), Version::V5, "car");
     log_in(&cluster, 0, &car).unwrap();
     wait_until("the verifier is fetched", || cluster.data_dir(1).join("login-verifiers").exists());
+
     let hashes = || total(&cluster, 1, "rollcall_password_hashes_total", "");
     let before = hashes();
     log_in(&cluster, 1, &car).unwrap();

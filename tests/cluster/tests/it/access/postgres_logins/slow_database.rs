@@ -21,6 +21,7 @@ fn the_database_ends_a_query_that_has_timed_out() {
     let [fast, slow] = ["0", "3600"].map(|seconds| account_connect((seconds, "secret"), Version::V5, seconds));
     log_in(&cluster, 0, &fast).unwrap();
     assert_eq!(Connection::connect(cluster.nodes[0].addresses.mqtt, &slow).err(), Some(Refused::Code(0x88)));
+
     deadline::until("the query has ended", WITHIN, || {
         let sleeping = postgres.query("SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
         if sleeping.is_empty() { Ok(()) } else { Err(sleeping) }
@@ -32,6 +33,7 @@ fn the_database_ends_a_query_that_has_timed_out() {
 fn a_silent_connection_does_not_reject_a_login() {
     let Some(postgres) = Postgres::start("silent connections", &PostgresOptions::default()) else { return };
     postgres.query("CREATE TABLE silent (pid int)");
+
     let settings = "acl_query = \"none\"\ntimeout_s = 10\nlogin_query = \"SELECT md5(${username}) AS password_hash \
                     FROM pg_sleep((SELECT 3600 * count(*) FROM silent WHERE pid = pg_backend_pid()))\"\n";
     let cluster = Cluster::start(one_node(configuration(&postgres.address()) + settings));

@@ -34,12 +34,15 @@ fn assert_next_event(stream: &mut EventStream, text: &str) {
 fn a_recreated_fleet_inherits_no_alert_events(cluster: &Cluster, start: &str) {
     delete(cluster, "alert-rules/trucks");
     delete(cluster, "fleets/trucks");
+
     // The same device keeps the old and the new events in one partition, and so in order.
     put(cluster, "fleets/trucks", &json!({"client_ids": ["truck-2"]}));
     let bearer = format!("Bearer {}", issue_token(cluster)["token"].as_str().unwrap());
+
     // The times of events may lag the wall clock by 250 ms.
     super::wait_until(super::now() + 250);
     put(cluster, "alert-rules/successor", &json!({"fleet": "trucks", "kind": "offline", "for_s": 1}));
+
     let query = "?kinds=alert_raised,alert_cleared&fleet=trucks";
     let mut stream = EventStream::open_as(cluster.nodes[0].addresses.http, &bearer, query, Some(start)).unwrap();
     assert_next_event(&mut stream, "successor");
@@ -51,17 +54,21 @@ fn a_token_sees_only_its_fleets_and_follows_their_changes() {
     let mut unrestricted = EventStream::open(cluster.nodes[0].addresses.http, "", None).unwrap();
     let start = std::iter::repeat_with(|| unrestricted.next_event().unwrap()).find_map(|event| event.id).unwrap();
     let _online = ["truck-1", "van-1", "secret-1"].map(|id| cluster.connect(0, id));
+
     for id in ["truck-2", "secret-2"] {
         cluster.connect(1, id).disconnect().unwrap();
     }
+
     let fleets = [("trucks", vec!["truck-*"], 1), ("vehicles", vec!["truck-*", "van-*"], 1), ("secret", vec!["*"], 2)];
     for (fleet, patterns, alerts) in fleets {
         put(&cluster, &format!("fleets/{fleet}"), &json!({"client_ids": patterns}));
         put(&cluster, &format!("alert-rules/{fleet}"), &json!({"fleet": fleet, "kind": "offline", "for_s": 1}));
         await_count(&cluster, fleet, "alerts", alerts);
     }
+
     let issued = issue_token(&cluster);
     await_metrics_alarm(&cluster, true);
+
     let token = issued["token"].as_str().unwrap();
     let bearer = format!("Bearer {token}");
     let get = |node: usize, target: &str| {
@@ -72,6 +79,7 @@ fn a_token_sees_only_its_fleets_and_follows_their_changes() {
             if [401, 503].contains(&response.status) { Err(response.text()) } else { Ok(response) }
         });
         assert!(!response.text().contains("secret"), "{target}: {}", response.text());
+
         serde_json::from_slice::<Value>(&response.body).unwrap()
     };
 

@@ -36,9 +36,11 @@ pub(crate) fn visit(cluster: &Cluster, prefix: &str, first: usize, count: usize)
     let flags = format!("bench connect --inflight {inflight} --id-prefix {prefix} --id-start {first} --count {count}");
     let mut command = cli(cluster, (0, USER), &flags.split(' ').collect::<Vec<_>>());
     command.args(["--username", USER.0, "--json"]);
+
     for node in &cluster.nodes {
         command.arg("--target").arg(node.addresses.mqtt.to_string());
     }
+
     deadline::until("all clients connect", super::TIMEOUT, || {
         let output = command.output().unwrap();
         let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
@@ -71,6 +73,7 @@ fn measure(cluster: &Cluster, what: &str, work: impl FnOnce() + Send) -> Duratio
             latencies.push(began.elapsed());
             deadline::pause();
         }
+
         let took = worker.join().unwrap();
         let [p50, p99, max] = percentiles(latencies);
         println!("{what}: {took:.2?}; status queries: p50 {p50:.1?}, p99 {p99:.1?}, max {max:.1?}, {failed} failed");
@@ -87,15 +90,18 @@ fn cluster_with(records: usize) -> Cluster {
         assert_eq!(get(&cluster, 0, PAGES[0])["total"], records, "{file} has another number of records");
         return cluster;
     }
+
     let cluster = three_nodes();
     measure(&cluster, &format!("creating {records} records"), || {
         for first in (0..records).step_by(CONNECTIONS_MAX) {
             visit(&cluster, "VIN", first, CONNECTIONS_MAX.min(records - first));
         }
     });
+
     if let Some(file) = backup.as_deref() {
         manage(&cluster, &["backup", "--output", file]);
     }
+
     cluster
 }
 
@@ -119,9 +125,11 @@ fn lateness(cluster: &Cluster, recorder: &mut Recorder, count: usize, meanwhile:
     let first = recorder.alerts.len();
     let prefix = format!("VIN-watched-{first}-");
     visit(cluster, &prefix, 0, count);
+
     let gone = now();
     meanwhile();
     recorder.await_open(count + first);
+
     let alerts = recorder.alerts.values().filter(|alert| alert.client_id.starts_with(&prefix));
     alerts.map(|alert| alert.arrived - alert.since.min(gone) - THRESHOLD).max().unwrap()
 }
@@ -138,6 +146,7 @@ fn read_all_pages(cluster: &Cluster, path: &str, list: &str) -> usize {
         let Some(cursor) = page["cursor"].as_str() else { break };
         target = format!("{path}&cursor={cursor}");
     }
+
     seen.len()
 }
 
@@ -146,11 +155,13 @@ fn counts_are_fast_and_alerts_are_on_time() {
     if !rollcall_test_platforms::linux_provides("/proc") {
         return;
     }
+
     let is_timed = scale("RECORDS").is_some();
     let records = scale("RECORDS").unwrap_or(60) as usize;
     let (idle_period, samples, burst) =
         if is_timed { (10_000, 300, records.min(CONNECTIONS_MAX)) } else { (200, 3, 6) };
     assert!(open_files::raised() > records.min(CONNECTIONS_MAX), "the limit of open files is too low");
+
     let cluster = &cluster_with(records);
     print_idle_usage(cluster, "without a fleet", idle_period);
     measure(cluster, "no other work", || wait_until(now() + idle_period / 4));
@@ -158,6 +169,7 @@ fn counts_are_fast_and_alerts_are_on_time() {
         put(cluster, "fleets/all", &json!({"client_ids": ["VIN*"]}));
         await_count(cluster, "all", "offline", records);
     });
+
     print_idle_usage(cluster, "with the fleet", idle_period);
     put_offline_rule(cluster, "tomorrow", "all", 86_400_000);
     put(cluster, "fleets/watched", &json!({"client_ids": ["VIN-watched-*"]}));
@@ -173,6 +185,7 @@ fn counts_are_fast_and_alerts_are_on_time() {
     let few = lateness(cluster, &mut recorder, 12, || ());
     let many = lateness(cluster, &mut recorder, burst, || ());
     println!("lateness of 12 alerts: {few} ms; of {burst} at once: {many} ms");
+
     let devices = records + burst + 24;
     let mut all = Duration::ZERO;
     let behind = lateness(cluster, &mut recorder, 12, || {
@@ -181,17 +194,21 @@ fn counts_are_fast_and_alerts_are_on_time() {
             await_count(cluster, "all", "alerts", devices);
         });
     });
+
     println!("overdue alerts per second: {:.0}", devices as f64 / all.as_secs_f64());
     println!("lateness of 12 other alerts meanwhile: {behind} ms");
     print_idle_usage(cluster, "with an open alert for every device", idle_period);
+
     for path in PAGES {
         measure(cluster, path, || drop(get(cluster, 0, path)));
     }
     assert_eq!(get(cluster, 1, PAGES[0])["total"], devices);
+
     for (path, list) in [("fleets/all/devices?state=offline", "devices"), ("alerts?rule=overdue", "alerts")] {
         let path = format!("{path}&limit={}", (records / 10).clamp(1, 1000));
         measure(cluster, &format!("all pages of {path}"), || assert_eq!(read_all_pages(cluster, &path, list), devices));
     }
+
     measure(cluster, "deleting that rule", || {
         delete(cluster, "alert-rules/overdue");
         await_count(cluster, "all", "alerts", 0);

@@ -44,6 +44,7 @@ fn send(cluster: &Cluster, node: usize, method: &str, path: &str, body: &str) ->
         if response.status < 503 { Ok(response) } else { Err(response.text()) }
     });
     assert!(response.status < 300 || (method, response.status) == ("DELETE", 404), "{path}: {}", response.text());
+
     response
 }
 

@@ -37,6 +37,7 @@ impl Recorder {
             let first = EventStream::open(nodes[0], &query, None)?.next_event();
             first.filter(|event| event.kind == "position").and_then(|event| event.id).ok_or_else(String::new)
         });
+
         let (sender, events) = channel();
         thread::spawn(move || -> Result<(), SendError<(Ms, String, String)>> {
             for node in nodes.iter().cycle() {
@@ -49,10 +50,13 @@ impl Recorder {
                     }
                     Err(error) => sender.send((now(), "error".to_owned(), error))?,
                 }
+
                 deadline::pause();
             }
+
             Ok(())
         });
+
         Recorder { events, alerts: BTreeMap::new() }
     }
 
@@ -65,6 +69,7 @@ impl Recorder {
                     self.record(arrived, &serde_json::from_str::<Value>(&data).unwrap());
                 }
             }
+
             let open: Vec<_> = self.alerts.values().filter(|alert| alert.cleared.is_none()).collect();
             let count = open.len();
             if count == expected { Ok(()) } else { Err(format!("{count}, such as {:?}", &open[..count.min(12)])) }
@@ -77,6 +82,7 @@ impl Recorder {
         let at = event["timestamp"].as_i64().unwrap();
         let rule = text("rule");
         let client_id = text("clientid");
+
         if event["event"] == "alert.raised" {
             let since = event["since"].as_i64().unwrap();
             let earlier = self.alerts.insert(id, Alert { rule, client_id, since, raised: at, arrived, cleared: None });

@@ -24,6 +24,7 @@ fn cause_alerts(cluster: &Cluster) -> Connection {
     for fleet in FLEETS {
         put(cluster, &format!("fleets/{fleet}"), &json!({"client_ids": [format!("{fleet}*")]}));
     }
+
     put(cluster, "alert-mutes/repair", &json!({"fleet": "truck", "client_id": "truck-0"}));
     for (name, rule) in [
         ("down", json!({"fleet": "truck", "kind": "offline", "for_s": 1})),
@@ -35,10 +36,12 @@ fn cause_alerts(cluster: &Cluster) -> Connection {
     ] {
         put(cluster, &format!("alert-rules/{name}"), &rule);
     }
+
     await_count(cluster, "truck", "offline", TRUCKS);
     for _ in 0..2 {
         connect(cluster, 0, "modem").disconnect().unwrap();
     }
+
     connect(cluster, 0, "meter")
 }
 
@@ -60,6 +63,7 @@ fn state(cluster: &Cluster, node: usize) -> Value {
         }
         page["items"].take()
     });
+
     let alerts = get(cluster, node, "alerts?limit=100");
     let counts = get(cluster, node, "fleets/truck/counts");
     json!([alerts, counts, definitions])
@@ -70,13 +74,16 @@ fn assert_survived(cluster: &Cluster, mut recorder: Recorder, mut meter: Connect
     for node in ALL {
         assert_eq!(state(cluster, node).to_string(), before.to_string());
     }
+
     let _trucks = connect_trucks(cluster);
     meter.publish("readings", b"1").unwrap();
     drop(meter);
     delete(cluster, "alert-rules/flaps");
+
     for fleet in FLEETS {
         await_count(cluster, fleet, "alerts", 0);
     }
+
     recorder.await_open(0);
     assert_eq!(recorder.alerts.len(), RAISED + 1, "{:#?}", recorder.alerts);
 }

@@ -38,14 +38,17 @@ impl Case {
         let users: BTreeSet<&str> =
             self.clients.iter().map(|client| client.0).filter(|name| !name.is_empty()).collect();
         let mut passwords = String::new();
+
         let mut acl = format!("topic $marker/#\n{}", self.acl);
         for user in users {
             writeln!(passwords, "{user}:{PASSWORD}").unwrap();
             writeln!(acl, "user {user}\ntopic $marker/#").unwrap();
         }
+
         let mut config =
             format!("listener {} 127.0.0.1\nlog_type error\nuser root\nset_tcp_nodelay true\n", local.port());
         config.push_str(&self.settings);
+
         if self.has_passwords {
             fs::write(&passwords_path, passwords).unwrap();
             assert!(
@@ -53,14 +56,17 @@ impl Case {
             );
             writeln!(config, "password_file {}", passwords_path.display()).unwrap();
         }
+
         if !self.acl.is_empty() {
             fs::write(&acl_path, acl).unwrap();
             writeln!(config, "acl_file {}", acl_path.display()).unwrap();
         }
+
         if !self.bridge.is_empty() {
             writeln!(config, "connection remote\naddress {remote}\n{}", self.bridge).unwrap();
             writeln!(config, "topic {MARKER_OUT} out 1\ntopic {MARKER_IN} in 1").unwrap();
         }
+
         fs::write(&config_path, config).unwrap();
         config_path
     }

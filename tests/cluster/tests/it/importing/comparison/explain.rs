@@ -29,6 +29,7 @@ pub(super) fn findings(report: &Value) -> Vec<Finding> {
             user: line.starts_with("topic ").then(|| user.to_owned()),
         }
     };
+
     report["findings"].as_array().unwrap().iter().map(read).collect()
 }
 
@@ -60,12 +61,15 @@ impl Finding {
         if client == REMOTE {
             return false;
         }
+
         if self.reason.contains(POINT_TO_POINT) {
             return self.reason.contains("is denied") && matches(POINT_TO_POINT, topic);
         }
+
         if self.user.as_deref().is_some_and(|owner| owner != user) {
             return false;
         }
+
         if let Some((_, denied)) = self.reason.split_once("so all of ") {
             matches(denied.trim_end_matches(" is denied"), topic)
         } else if self.reason.contains("contains a slash") {
@@ -91,6 +95,7 @@ fn matches(filter: &str, topic: &str) -> bool {
             return false;
         }
     }
+
     levels.next().is_none()
 }
 

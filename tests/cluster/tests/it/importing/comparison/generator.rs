@@ -49,6 +49,7 @@ fn acl(random: &mut Random) -> String {
             writeln!(text, "{keyword} {}{}", random.pick(ACCESS), random.pick(filters)).unwrap();
         }
     }
+
     // One user may do everything, so that each permission of the others has a visible effect.
     text + "user backend\ntopic #\ntopic $aws/#\n"
 }
@@ -60,10 +61,12 @@ fn bridge(random: &mut Random) -> String {
             writeln!(text, "{option}").unwrap();
         }
     }
+
     for _ in 0..=random.below(4) {
         let filter = random.pick(BRIDGE_FILTERS);
         let direction = random.pick(&["in", "out", "both"]);
         writeln!(text, "topic {filter} {direction} {}{}", random.below(2), random.pick(PREFIXES)).unwrap();
     }
+
     text
 }

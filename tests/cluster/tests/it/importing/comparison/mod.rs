@@ -33,11 +33,13 @@ fn start_imported(config: &str) -> (Cluster, Value) {
     let translate = ["import", "mosquitto", "--config", config, "--config-only", "--json"];
     let output = Command::new(binary::rollcall()).args(translate).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+
     let translated: Value = serde_json::from_slice(&output.stdout).unwrap();
     let more = format!("[auth]{}", translated["configuration"].as_str().unwrap().split_once("[auth]").unwrap().1);
     let cluster = Cluster::start(Options { nodes: 1, replicas: 1, more, ..Options::beside_others() });
     let (code, text) = outcome(cli(&cluster, (0, ADMIN), &["policies", "remove", "all-others-may"]).output());
     assert_eq!(code, Some(0), "{text}");
+
     let report = import(&cluster, &["mosquitto", "--config", config]);
     (cluster, report)
 }
@@ -62,6 +64,7 @@ fn compare(case: &Case) {
         let duplicates = usize::from(findings.iter().any(|finding| finding.explains_duplicate(fact)));
         before.get(fact).is_none_or(|earlier| earlier + duplicates < *count)
     });
+
     let lost: Vec<_> = before.keys().filter(|fact| !after.contains_key(*fact)).collect();
     let unreported = lost.iter().filter(|fact| !findings.iter().any(|finding| finding.explains(fact)));
     let differences: Vec<String> = gained
@@ -69,6 +72,7 @@ fn compare(case: &Case) {
         .chain(unreported.map(|fact| format!("only in Mosquitto, and not reported: {fact:?}")))
         .take(DIFFERENCES_SHOWN_MAX)
         .collect();
+
     let Case { name, settings, acl, bridge, .. } = case;
     assert!(differences.is_empty(), "{name}:\n{}\n\n{settings}\n{acl}\n{bridge}\n{report}", differences.join("\n"));
     println!("{name}: {} observations, {} reported differences", before.len(), lost.len());

@@ -84,26 +84,31 @@ fn logins(case: &Case, broker: SocketAddr) -> Vec<Fact> {
     let attempts = [
         (None, None), (Some("factory"), Some(PASSWORD)), (known, Some(PASSWORD)), (known, Some("wrong")), (known, None),
     ];
+
     let mut facts = Vec::new();
     for (number, (user, password)) in attempts.into_iter().enumerate() {
         let connect = user_connect(Version::V5, &format!("login-{number}")).account(user, password);
         facts.extend(accepts(broker, &connect).then_some(Fact::Login(user, password)));
     }
+
     for &client in &case.clients {
         let connect = login(client).will(case.topics[0], "will", 0, false);
         facts.extend(accepts(broker, &connect).then_some(Fact::LoginWithWill(client)));
     }
+
     facts
 }
 
 fn pass_marker(probes: &mut [Probe], (from, to): (usize, usize), topic: &str, label: &str) {
     deadline::until(&format!("the marker {label} on {topic} reaches {:?}", probes[to].client), TIMEOUT, || {
         assert!(probes[from].publish(topic, label, false), "the marker on {topic} is rejected");
+
         while !probes[to].received.iter().any(|message| message.topic == topic && message.payload == label.as_bytes()) {
             if probes[to].read(MARKER_INTERVAL).is_none() {
                 return Err("it has not arrived".to_owned());
             }
         }
+
         Ok(())
     });
 }
@@ -120,9 +125,11 @@ fn flush_bridge(probes: &mut [Probe], label: &str) {
 pub(super) fn observe(case: &Case, broker: SocketAddr, remote: SocketAddr) -> BTreeMap<Fact, usize> {
     let mut facts = logins(case, broker);
     let mut probes: Vec<Probe> = case.clients.iter().map(|client| Probe::connect(broker, *client)).collect();
+
     if !case.bridge.is_empty() {
         probes.push(Probe::connect(remote, REMOTE));
     }
+
     flush_bridge(&mut probes, "connected");
     let mut origins = BTreeMap::new();
     for probe in &mut probes {
@@ -133,9 +140,11 @@ pub(super) fn observe(case: &Case, broker: SocketAddr, remote: SocketAddr) -> BT
             origins.insert(payload.into_bytes(), (probe.client, topic));
         }
     }
+
     flush_bridge(&mut probes, "forwarded");
     flush_bridge(&mut probes, "echoed");
     (0..case.clients.len()).for_each(|to| pass_marker(&mut probes, (0, to), MARKER_LOCAL, "delivered"));
+
     for probe in probes {
         for Delivered { topic, payload, retain, .. } in probe.received {
             if let Some(&(from, sent)) = origins.get(&payload) {
@@ -143,6 +152,7 @@ pub(super) fn observe(case: &Case, broker: SocketAddr, remote: SocketAddr) -> BT
             }
         }
     }
+
     let mut counts = BTreeMap::new();
     facts.into_iter().for_each(|fact| *counts.entry(fact).or_insert(0) += 1);
     counts

@@ -8,6 +8,7 @@ pub(super) fn home_assistant() -> Case {
                user plugs\ntopic read homeassistant/status\ntopic write tasmota/discovery/#\n\
                user panel\ntopic read #\ntopic deny cmnd/#\n\
                pattern write homeassistant/+/%c/config\npattern write tele/%c/#\npattern read cmnd/%c/#\n";
+
     Case {
         name: "Home Assistant".into(),
         settings: "protocol mqtt\nallow_anonymous false\nmax_queued_messages 8192\nlog_timestamp true\n".into(),
@@ -50,6 +51,7 @@ pub(super) fn aws_iot() -> Case {
                   topic readings/# out 1\ntopic orders/# in 1\ntopic chat both 1\n\
                   topic $aws/things/+/shadow/update out 1\ntopic $aws/things/+/shadow/update/delta in 1\n\
                   topic # out 1 ingest/ $aws/rules/store/\n";
+
     Case {
         name: "AWS IoT".into(),
         has_passwords: true,
@@ -75,6 +77,7 @@ pub(super) fn azure_iot_hub() -> Case {
                   topic \"\" out 1 telemetry devices/gateway/messages/events/\n\
                   topic # in 1 commands/ devices/gateway/messages/devicebound/\n\
                   topic $iothub/methods/POST/# in 0\ntopic $iothub/methods/res/# out 0\n";
+
     Case {
         name: "Azure IoT Hub".into(),
         has_passwords: true,

@@ -89,6 +89,7 @@ fn run<C: Connector>(start_server: impl FnOnce() -> Option<C>) {
         &[("packet_bytes_max", 4_000_000), ("payload_bytes_max", 4_000_000), ("topic_levels_max", TOPIC_LEVELS_MAX)];
     let cluster = &start(Options { nodes: 1, replicas: 1, limits, ..Options::beside_others() });
     every_type_is_registered(cluster);
+
     let Some(connector) = &mut start_server() else { return };
     let kinds = [Some(("sinks", connector.sink())), connector.origin().map(|origin| ("sources", origin.source()))];
     let kinds: Vec<_> = kinds.into_iter().flatten().collect();
@@ -96,6 +97,7 @@ fn run<C: Connector>(start_server: impl FnOnce() -> Option<C>) {
         a_connection_test_stores_nothing(cluster, kind, settings);
         secrets_are_not_returned_and_do_not_follow_a_new_address(cluster, kind, settings, connector);
     }
+
     sinks::an_undeliverable_record_becomes_a_dead_letter_and_blocks_no_other(cluster, connector);
     sinks::the_exported_status_equals_the_query(cluster, connector);
     sinks::a_template_that_its_rule_cannot_fill_gets_a_warning(cluster, connector);
@@ -153,11 +155,14 @@ fn secrets_are_not_returned_and_do_not_follow_a_new_address(
     let disabled = with(settings, &json!({"enabled": false}));
     let stored = api(cluster, 0, "PUT", &path, &with(&disabled, &connector.credentials()));
     assert!(stored.status < 300 && !stored.text().contains(SECRET), "{}", stored.text());
+
     for route in [kind, &path, &format!("{path}/status"), "audit"] {
         assert!(!get(cluster, 0, route).to_string().contains(SECRET), "{route}");
     }
+
     let moved = api(cluster, 0, "PUT", &path, &at_closed_port(&disabled, connector)).text();
     assert!(moved.contains("secrets_not_kept"), "{moved}");
+
     remove(cluster, &path);
 }
 
@@ -196,7 +201,9 @@ fn count_in_order(records: &[(String, u64)], expected: u64) -> u64 {
         assert!(*number <= *due, "{key}: {number} came before {due}");
         *due = (number + 1).max(*due);
     }
+
     let distinct: u64 = next.values().sum();
     assert!(records.len() as u64 - distinct <= expected / 10, "{} copies of {distinct} records", records.len());
+
     distinct
 }

@@ -39,10 +39,13 @@ pub(super) fn an_undeliverable_record_becomes_a_dead_letter_and_blocks_no_other(
     for (number, bytes) in [(0, 8), (1, RECORD_BYTES_MAX + 1_000), (2, 8)] {
         camera.publish(message("camera", number, bytes));
     }
+
     await_sink(cluster, "out", TIMEOUT, |status| status["delivered"] == 2 && status["dead"] == 1);
     assert_eq!(read(target, "camera"), [0, 2].map(|number| ("camera".to_owned(), number)));
+
     let letters = get(cluster, 0, "sinks/out/dead-letters");
     assert!(!letters["dead_letters"][0]["reason"].as_str().unwrap().is_empty());
+
     await_alarm(cluster, "sink_dead_letters", &["out"]);
 }
 
@@ -50,12 +53,16 @@ pub(super) fn the_exported_status_equals_the_query(cluster: &Cluster, target: &m
     let sql = r#"SELECT CASE WHEN online THEN 1 ELSE 0 END AS bit
         FROM "$events/client_connected", "$events/client_disconnected" WHERE clientid LIKE 'car-%'"#;
     connect(cluster, "status", sql, &with(&target.event_sink(), &json!({"value": "${clientid} ${payload.bit}"})));
+
     let ids = ["car-left", "car-back", "car-taken-over"];
     ids[..2].iter().for_each(|id| Client::clean(cluster, 0, id).disconnect());
+
     let _connected = [ids[1], ids[2], ids[2]].map(|id| Client::clean(cluster, 0, id));
     await_sink(cluster, "status", TIMEOUT, |status| status["delivered"].as_u64() >= Some(8) && status["pending"] == 0);
+
     let last: BTreeMap<_, _> = read(target, "car-").into_iter().collect();
     ids.iter().for_each(|id| cluster.assert_online(&[0], id, last[*id] == 1));
+
     ["rules/status", "sinks/status"].iter().for_each(|path| remove(cluster, path));
 }
 
@@ -70,13 +77,16 @@ pub(super) fn a_template_that_its_rule_cannot_fill_gets_a_warning(cluster: &Clus
 pub(super) fn a_backlog_delays_no_other_sink(cluster: &Cluster) {
     let neighbour = http_target();
     connect(cluster, "neighbour", r#"SELECT * FROM "out""#, &json!({"type": "http", "url": neighbour.url()}));
+
     let keys = (0..KEYS).map(|index| format!("device-{index}"));
     let mut devices: Vec<_> = keys.map(|key| (Client::clean(cluster, 0, &key), key)).collect();
     for number in 0..BACKLOG_RECORDS / KEYS {
         devices.iter_mut().for_each(|(device, key)| device.publish(message(key, number, RECORD_BYTES)));
     }
+
     take(&neighbour, BACKLOG_RECORDS as usize);
     assert_eq!(get(cluster, 0, "sinks/out/status")["pending"], BACKLOG_RECORDS);
+
     ["rules/neighbour", "sinks/neighbour"].iter().for_each(|path| remove(cluster, path));
 }
 

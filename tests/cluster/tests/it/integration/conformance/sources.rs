@@ -21,15 +21,19 @@ pub(super) fn an_invalid_record_blocks_no_other(cluster: &Cluster, origin: &mut 
         let status = get(cluster, 0, "sources/in/status");
         if status["state"] == "connected" { Ok(()) } else { Err(status.to_string()) }
     });
+
     let too_many_levels = ["a"; 2 * super::TOPIC_LEVELS_MAX as usize].join("/");
     origin.produce_keyed(&[(too_many_levels, b"invalid".to_vec()), ("next".to_owned(), b"valid".to_vec())]);
     assert_eq!(take(&collector, 1)[0].body, b"valid");
+
     await_alarm(cluster, "source_dropping", &["in"]);
     assert_eq!(get(cluster, 0, "sources/in/status")["dropped"], 1);
+
     await_alarm(cluster, "source_dead_letters", &["in"]);
     let letters = get(cluster, 0, "sources/in/dead-letters");
     assert_eq!(letters["dead_letters"][0]["record"]["payload"], "invalid");
     assert_eq!(letters["dead_letters"][0]["reason"], "the topic exceeds limits.topic_levels_max");
+
     collector
 }
 
@@ -46,6 +50,7 @@ pub(super) fn a_dead_letter_is_published_after_a_correction(
             if is_complete { Ok(()) } else { Err(status.to_string()) }
         });
     };
+
     retry(1);
     run(cluster, 0, &["sources", "dead-letters", "in"]);
     put(cluster, "sources/in", &with(&origin.keyed_source(), &json!({"topic": "in/corrected"})));

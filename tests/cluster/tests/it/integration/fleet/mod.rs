@@ -104,6 +104,7 @@ impl Scenario {
                 });
             }
         });
+
         rounds * BURST_PUBLISHERS
     }
 
@@ -115,17 +116,21 @@ impl Scenario {
                 monitor.wait(name, self.timeout, |sink| sink.alarms.contains(alarm));
             }
         }
+
         self.sinks.mosquitto.set_silent(false);
         self.print("the outage ends");
+
         for name in ["down", "slow"] {
             monitor.wait(name, self.timeout, |sink| !sink.is_failing && sink.lag_ms < CURRENT_LAG_MS_MAX);
             self.print(&format!("sink {name} is current"));
         }
+
         for name in ALL {
             let sink = monitor.sink(name);
             let lag_ms = sink.lag_ms_max;
             let kb = sink.bytes_max / 1_000;
             self.print(&format!("sink {name}: lag up to {lag_ms} ms, backlog up to {kb} kB, alarms {:?}", sink.alarms));
+
             if HEALTHY.contains(&name) {
                 assert!(lag_ms < HEALTHY_LAG_MS_MAX && sink.alarms.is_empty(), "{name}: {sink:?}");
             } else {
@@ -133,6 +138,7 @@ impl Scenario {
             }
         }
         assert!(monitor.sink("slow").alarms.iter().all(|alarm| alarm == "sink_lagging"));
+
         self.print(&format!("the slow link carried {} kB", self.sinks.kafka.link().transferred() / 1_000));
     }
 
@@ -141,6 +147,7 @@ impl Scenario {
         let is_device =
             |id: &&String| id.starts_with("bench-fleet-") && id.ends_with(|last: char| last.is_ascii_digit());
         let devices = fleets * self.devices;
+
         let began = Instant::now();
         let mut online = 0;
         for name in ALL {
@@ -150,6 +157,7 @@ impl Scenario {
                 if found == devices { compare(cluster, 0, statuses) } else { Err(format!("{found} devices")) }
             });
         }
+
         let took = began.elapsed();
         self.print(&format!(
             "after {after}, {devices} statuses in each sink equal the query ({online} online, {took:.1?})"
@@ -172,6 +180,7 @@ impl Scenario {
             assert!(status["dropped"]["spool_full"] == 0 && (name == "http" || status["dead"] == 0), "{status}");
             self.sinks.read(name, Kind::Messages).messages.clone()
         });
+
         let counts = received.each_ref().map(|messages| messages.values().sum::<u64>());
         let dead = &get(cluster, 0, "sinks/http/status")["dead"];
         self.print(&format!("{acknowledged} messages acknowledged, {counts:?} received; {dead} dead letters to retry"));

@@ -38,18 +38,21 @@ impl Monitor {
                 let alarms = fetch(admin, "alarms").unwrap_or_default();
                 for name in ALL {
                     let Some(status) = fetch(admin, &format!("sinks/{name}/status")) else { continue };
+
                     let mut samples = samples.lock().unwrap();
                     let sink = samples.entry(name).or_default();
                     sink.is_failing = status["state"] == "failing";
                     sink.lag_ms = status.get("oldest_pending_age_ms").unwrap().as_u64().unwrap_or(0);
                     sink.lag_ms_max = sink.lag_ms_max.max(sink.lag_ms);
                     sink.bytes_max = sink.bytes_max.max(status["spool_bytes"].as_u64().unwrap());
+
                     let own =
                         alarms["alarms"].as_array().into_iter().flatten().filter(|alarm| alarm["subject"] == name);
                     sink.alarms.extend(own.map(|alarm| alarm["name"].as_str().unwrap().to_owned()));
                 }
             }
         });
+
         monitor
     }
 

@@ -33,6 +33,7 @@ impl Received {
             self.statuses.insert(client_id.to_owned(), serde_json::from_slice(value).unwrap());
             return;
         }
+
         let number = u64::from_be_bytes(value[..8].try_into().unwrap());
         let count = self.messages.entry(client_id.to_owned()).or_default();
         assert!(number <= *count, "message {number} of {client_id} arrived before message {count}");
@@ -56,6 +57,7 @@ impl Sinks {
         for topic in ["kafka-1", "kafka-2", "slow-1", "slow-2"] {
             kafka.server.create_topic(topic, 3, &[]);
         }
+
         let mut collector = mosquitto.connect("collector");
         collector.subscribe_at("fleet/#", 1).unwrap();
         collector.disconnect().unwrap();
@@ -73,6 +75,7 @@ impl Sinks {
         for (name, sink) in ALL.iter().zip(&settings) {
             put(cluster, &format!("sinks/{name}"), sink);
         }
+
         put(cluster, "rules/status", &json!({"sql": STATUS_SQL, "sinks": ALL}));
         put_everywhere(cluster, "rules/data", &json!({"sql": r#"SELECT * FROM "bench-fleet/+/data/+""#, "sinks": ALL}));
     }
@@ -91,6 +94,7 @@ impl Sinks {
                 received.add(str::from_utf8(&record.key.unwrap()).unwrap(), &record.value.unwrap());
             }),
         }
+
         received
     }
 }
@@ -99,10 +103,12 @@ impl Sinks {
 fn read_queue(mosquitto: &Mosquitto, received: &mut Received) {
     let marker = format!("{:?}", std::time::Instant::now());
     mosquitto.connect("marker").publish_acknowledged("fleet", marker.as_bytes(), false).unwrap();
+
     let mut collector = mosquitto.connect("collector");
     loop {
         let packet = next_packet(&mut collector);
         collector.answer(&packet).unwrap();
+
         let message = Publish::read(Version::V5, packet.first, &packet.body).unwrap();
         match str::from_utf8(&message.topic).unwrap().strip_prefix("fleet/") {
             Some(client_id) => received.add(client_id, &message.payload),

@@ -55,13 +55,16 @@ fn a_retry_evaluates_the_corrected_rule(cluster: &Cluster, server: &Postgres) {
 fn retries_skips_and_a_recreated_sink_write_each_row_once() {
     let Some(server) = Postgres::start("operating a PostgreSQL sink", &PostgresOptions::default()) else { return };
     server.query(&format!("{TABLE}; ALTER TABLE readings ADD CONSTRAINT positive CHECK (n > 0)"));
+
     let cluster = &start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
     the_example_of_the_manual_works(cluster, &server);
     a_retry_evaluates_the_corrected_rule(cluster, &server);
+
     let link = proxy_to(server.address());
     let sink = sink_at(&link.address.to_string(), "readings");
     connect(cluster, "db", RULE, &sink);
     let mut device = Client::clean(cluster, 0, "device");
+
     // These are the properties of a rule's output, whose `clientid` would count.
     let marks =
         [[properties::PAYLOAD_FORMAT, 1, properties::CONTENT_TYPE, 0, 16].as_slice(), b"application/json"].concat();

@@ -32,6 +32,7 @@ pub(super) fn publish_all(cluster: &mut Cluster, count: u64, meanwhile: impl FnO
         for index in 0..PUBLISHERS {
             scope.spawn(move || publish(nodes, index, count / PUBLISHERS, pace));
         }
+
         meanwhile(cluster, pace);
         pace.allowed.store(u64::MAX, Ordering::SeqCst);
         await_acknowledged(pace, count);
@@ -52,6 +53,7 @@ pub(super) fn await_acknowledged(pace: &Pace, count: u64) {
 fn publish(nodes: &[SocketAddr], index: u64, count: u64, pace: &Pace) {
     let connect = persistent(Version::V5, &format!("device-{index}")).keep_alive(0);
     let mut nodes = nodes.iter().cycle().skip(index as usize);
+
     let mut in_flight = InFlight::new();
     let mut next = 0;
     let mut connection = None::<Connection>;
@@ -61,6 +63,7 @@ fn publish(nodes: &[SocketAddr], index: u64, count: u64, pace: &Pace) {
             in_flight.extend((1_u16..).zip((next..end).map(|own| (own * PUBLISHERS + index, Stage::New))));
             next = end;
         }
+
         connection = connection.or_else(|| Connection::connect(*nodes.next()?, &connect).ok().map(|(open, _)| open));
         match connection.as_mut().filter(|_| !in_flight.is_empty()).map(|open| exchange(open, &mut in_flight, pace)) {
             Some(Some(())) => {}
@@ -82,6 +85,7 @@ fn exchange(connection: &mut Connection, in_flight: &mut InFlight, pace: &Pace) 
             *stage = Stage::Sent;
         }
     }
+
     connection.send(&bytes).ok()?;
     for _ in 0..in_flight.len() {
         let Arrival::Packet(reply) = connection.next(RESPONSE_TIMEOUT) else { return None };
@@ -93,5 +97,6 @@ fn exchange(connection: &mut Connection, in_flight: &mut InFlight, pace: &Pace) 
             pace.acknowledged.fetch_add(1, Ordering::SeqCst);
         }
     }
+
     Some(())
 }

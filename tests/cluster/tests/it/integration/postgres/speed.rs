@@ -49,14 +49,18 @@ fn pgbench_rate(server: &Postgres, connections: u64, rows: u64) -> f64 {
         "SELECT string_agg(format('(%L,%L,%L,%L)', timestamp, clientid, n, temp), ',')
          FROM (TABLE readings LIMIT {BATCH_ROWS}) batch; TRUNCATE readings"
     ));
+
     server.admin_query("CHECKPOINT");
     let script = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(script.path(), format!("INSERT INTO readings VALUES {values};")).unwrap();
+
     let transactions = rows.div_ceil(BATCH_ROWS * connections);
     let mut pgbench = server.client("pgbench");
     pgbench.args([format!("--client={connections}"), format!("--transactions={transactions}")]);
+
     let output = pgbench.args(["--no-vacuum", "--jobs=2", "--file"]).arg(script.path()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+
     let report = String::from_utf8(output.stdout).unwrap();
     let per_second: f64 = report.split_once("tps = ").unwrap().1.split(' ').next().unwrap().parse().unwrap();
     per_second * BATCH_ROWS as f64

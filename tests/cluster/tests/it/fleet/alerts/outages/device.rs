@@ -47,17 +47,20 @@ pub(super) async fn run(
     let username = format!("device{number}");
     let password = format!("secret-{number}");
     let connect = Connect::new(Version::V311, &client_id(number)).account(Some(&username), Some(&password));
+
     let backoff = Duration::from_millis(200 + number as u64 * 37 % 1_000);
     let mut attempts = Vec::new();
     let mut node = number;
     while mode.wait_for(|mode| *mode != Mode::Offline).await.is_ok() {
         node = (node + 1 + number % 2) % nodes.len();
+
         let mut attempt = Attempt { node, dialed: now(), ..Attempt::default() };
         let opened = MqttConnection::open(nodes[node], None, &connect, Instant::now() + RESPONSE_TIMEOUT).await;
         let has_reached_node = !matches!(opened, Err(ConnectError::Tcp(_)));
         if has_reached_node && opened.is_err() {
             rejections.lock().unwrap().insert(now() / 1_000 * 1_000 + 1_000);
         }
+
         if let Ok(connection) = opened {
             let mut stream = connection.into_stream();
             attempt.has_left = serve(&mut stream, &mut mode, &mut attempt).await.is_some();
@@ -66,12 +69,15 @@ pub(super) async fn run(
                 drop(stream.send(&DISCONNECT).await);
             }
         }
+
         attempt.closed = now();
         if !attempt.has_left {
             sleep(backoff).await;
         }
+
         attempts.extend(has_reached_node.then_some(attempt));
     }
+
     attempts
 }
 
@@ -89,10 +95,12 @@ async fn serve(stream: &mut Stream, mode: &mut watch::Receiver<Mode>, attempt: &
         } else {
             exchange(stream, &PINGREQ, &[kind::PINGRESP << 4, 0]).await?;
         }
+
         attempt.served = Some(span(accepted, sent));
         if current == Mode::Offline {
             return Some(());
         }
+
         tokio::select! {
             changed = mode.changed() => changed.ok()?,
             () = sleep(PUBLISH_INTERVAL) => {}

@@ -21,6 +21,7 @@ pub(super) fn inject(cluster: &mut Cluster, kind: FaultKind, stops_gracefully: b
         })],
         FaultKind::Stop => ALL.to_vec(),
     };
+
     let began = now();
     match kind {
         FaultKind::Pause => cluster.nodes[nodes[0]].pause(),
@@ -32,11 +33,14 @@ pub(super) fn inject(cluster: &mut Cluster, kind: FaultKind, stops_gracefully: b
         }
         FaultKind::Kill | FaultKind::Stop => nodes.iter().for_each(|node| cluster.nodes[*node].kill()),
     }
+
     let down = span(now(), now() + THRESHOLD + 1_000);
     wait_until(down.end);
+
     if kind == FaultKind::Pause {
         cluster.nodes[nodes[0]].resume();
     }
+
     cluster.start_all();
     Fault { kind, nodes, whole: span(began, now()), down }
 }

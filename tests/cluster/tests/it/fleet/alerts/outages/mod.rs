@@ -52,12 +52,15 @@ fn prepare(cluster: &Cluster, devices: usize) {
     std::fs::write(file.path(), (0..devices).map(password_line).collect::<String>()).unwrap();
     manage(cluster, &["import", "mosquitto", "--passwords", file.path().to_str().unwrap()]);
     put(cluster, "fleets/all", &json!({"usernames": ["device*"]}));
+
     for site in SITES {
         put(cluster, &format!("fleets/{site}"), &json!({"client_ids": [format!("{site}-*")]}));
     }
+
     for (name, rule) in rules() {
         put(cluster, &format!("alert-rules/{name}"), &rule);
     }
+
     await_count(cluster, "all", "devices", 0);
 }
 
@@ -72,8 +75,10 @@ fn check_counts_at_rest(cluster: &Cluster, modes: &[watch::Sender<Mode>]) {
                 if answer.online == online { Ok((online, answer.epoch)) } else { Err(format!("{answer:?}")) }
             })
         };
+
         (0..modes.len()).map(query).collect()
     };
+
     deadline::until("the fleet is at rest", TIMEOUT, || {
         let statuses = query_all();
         for fleet in SITES.into_iter().chain(["all"]) {
@@ -89,6 +94,7 @@ fn check_counts_at_rest(cluster: &Cluster, modes: &[watch::Sender<Mode>]) {
                 }
             }
         }
+
         Ok(())
     });
 }
@@ -102,6 +108,7 @@ fn run_rounds(cluster: &mut Cluster, modes: &[watch::Sender<Mode>], seed: u64) -
         wait_until(began + device as Ms / 2);
         mode.send_replace(Mode::Publishing);
     }
+
     await_count(cluster, "all", "online", modes.len());
     for (round, fault) in ROUNDS.into_iter().enumerate() {
         let changes = schedule::changes(&mut random, modes.len(), round, length);
@@ -113,14 +120,17 @@ fn run_rounds(cluster: &mut Cluster, modes: &[watch::Sender<Mode>], seed: u64) -
                     modes[device].send_replace(mode);
                 }
             });
+
             if let Some(kind) = fault {
                 wait_until(start + length / 2);
                 injected.push(faults::inject(cluster, kind, seed.is_multiple_of(2)));
             }
         });
+
         check_counts_at_rest(cluster, modes);
         println!("{} s, fault {fault:?}: the counts equal {} single queries", (now() - began) / 1_000, modes.len());
     }
+
     injected
 }
 
@@ -139,21 +149,25 @@ fn run(cluster: &mut Cluster, modes: &[watch::Sender<Mode>], seed: u64, rejectio
                 }
             });
         }
+
         let injected = run_rounds(cluster, modes, seed);
         let timeline = || {
             let answers = [answers.lock().unwrap().clone(), vec![now()]].concat();
             let rejections: Vec<Ms> = rejections.lock().unwrap().iter().copied().collect();
             Timeline { rejections, ..Timeline::new(injected.clone(), answers) }
         };
+
         let end = deadline::until("the alerts that the stop postponed are due", TIMEOUT, || {
             let so_far = timeline();
             let end = now();
             let due = so_far.latest_raise(injected.last().unwrap().whole.end + 2_000);
             if due + 1_000 < end { Ok(end) } else { Err(format!("{so_far:?}")) }
         });
+
         for (name, _) in rules() {
             delete(cluster, &format!("alert-rules/{name}"));
         }
+
         await_count(cluster, "all", "alerts", 0);
         (timeline(), end)
     })
@@ -165,6 +179,7 @@ fn judge(timeline: &Timeline, devices: &[Vec<Attempt>], recorder: &Recorder, end
         let subject = (alert.rule.clone(), alert.client_id.clone());
         alerts.entry(subject).or_default().push(span(alert.raised, alert.cleared.unwrap()));
     }
+
     let mut tallies = BTreeMap::<String, Tally>::new();
     let mut violations = BTreeMap::<String, usize>::new();
     let mut check = |rule: &str, id: &str, expected: Expectation, attempts: &[Attempt]| {
@@ -177,6 +192,7 @@ fn judge(timeline: &Timeline, devices: &[Vec<Attempt>], recorder: &Recorder, end
             }
         }
     };
+
     for (device, attempts) in devices.iter().enumerate() {
         let id = client_id(device);
         check("offline", &id, oracle::offline(timeline, attempts), attempts);
@@ -185,11 +201,13 @@ fn judge(timeline: &Timeline, devices: &[Vec<Attempt>], recorder: &Recorder, end
             check(rule, &id, oracle::flapping(timeline, attempts, count, window), attempts);
         }
     }
+
     for site in SITES {
         let members = (0..devices.len()).filter(|device| client_id(*device).starts_with(site));
         let members: Vec<_> = members.map(|device| devices[device].as_slice()).collect();
         check(site, "", oracle::share(timeline, &members), &[]);
     }
+
     for (rule, Tally { alerts, required, forbidden, in_margin }) in &tallies {
         let required = required.len();
         let forbidden = forbidden.len();
@@ -197,8 +215,10 @@ fn judge(timeline: &Timeline, devices: &[Vec<Attempt>], recorder: &Recorder, end
             "{rule}: {alerts} alerts; cases: {required} must raise, {forbidden} must not, {in_margin} in the margin"
         );
     }
+
     assert!(violations.is_empty(), "violations by rule: {violations:?}; the end was {end}; {timeline:?}");
     assert!(alerts.is_empty(), "alerts about unknown devices: {alerts:?}");
+
     tallies
 }
 
@@ -207,17 +227,20 @@ fn assert_not_vacuous(timeline: &Timeline, tallies: &BTreeMap<String, Tally>) {
         assert!(!tallies[rule].required.is_empty() && !tallies[rule].forbidden.is_empty(), "{rule} was hardly tested");
     }
     assert!(SITES.iter().any(|site| !tallies[*site].required.is_empty()), "no share alert was required");
+
     for Fault { kind, whole, .. } in &timeline.faults {
         let due = tallies["offline"].required.iter().filter(|since| whole.has(**since + THRESHOLD)).count();
         println!("{kind:?}: {due} required offline alerts reached their threshold during the fault");
         assert!(due > 0);
     }
+
     // The stalls of a busy machine widen the margins, so only a run at a given size must decide most cases.
     if let Some(devices) = scale("DEVICES") {
         let grace = timeline.grace().unwrap();
         let spared = tallies["offline"].forbidden.iter().filter(|since| grace.has(**since + THRESHOLD)).count();
         println!("{spared} absences during the stop had to raise no alert");
         assert!(spared as u64 > devices / 4);
+
         let decided: usize = tallies.values().map(|tally| tally.required.len() + tally.forbidden.len()).sum();
         let in_margin: usize = tallies.values().map(|tally| tally.in_margin).sum();
         println!("{decided} cases were decided, and {in_margin} fell in the margin");

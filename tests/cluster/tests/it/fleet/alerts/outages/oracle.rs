@@ -68,6 +68,7 @@ pub(super) fn silent(timeline: &Timeline, attempts: &[Attempt]) -> Expectation {
     let mut expectation = Expectation { grace: timeline.grace(), ..Expectation::default() };
     for (index, attempt) in attempts.iter().enumerate() {
         let end = if timeline.was_cut(attempt) { attempt.closed } else { timeline.latest_end(attempt) };
+
         // A connection that ends without a publish continues the silence of the earlier ones.
         if attempt.publishes.is_empty() && !timeline.was_unreachable(attempt) {
             let due = earliest_start_of_silence(timeline, &attempts[..=index]) + THRESHOLD;
@@ -77,16 +78,20 @@ pub(super) fn silent(timeline: &Timeline, attempts: &[Attempt]) -> Expectation {
                 expectation.cases.push(Case { since: attempt.dialed, allowed: Some(allowed) });
             }
         }
+
         let Some(served) = attempt.served else { continue };
         let mut marks = vec![span(attempt.dialed, served.start)];
         marks.extend_from_slice(&attempt.publishes);
         marks.push(span(served.end, end));
+
         for pair in marks.windows(2) {
             let possible = span(pair[0].start, pair[1].end);
+
             // The usual pause between two publishes is no case.
             if possible.length() < PUBLISH_INTERVAL.as_millis() as Ms + 1_000 {
                 continue;
             }
+
             let allowed = (possible.length() + CLOCK_TOLERANCE >= THRESHOLD).then(|| {
                 let cleared = end_of_silence(timeline, &attempts[index..], possible.end);
                 span(timeline.earliest_raise(possible.start), cleared)
@@ -95,6 +100,7 @@ pub(super) fn silent(timeline: &Timeline, attempts: &[Attempt]) -> Expectation {
             expectation.required.push(span(timeline.latest_raise(pair[0].end), pair[1].start));
         }
     }
+
     expectation
 }
 
@@ -132,11 +138,13 @@ pub(super) fn flapping(timeline: &Timeline, attempts: &[Attempt], count: usize, 
             certain.push(span(timeline.latest(latest), earliest + window));
         }
     }
+
     let open = |periods: &[Span]| -> Vec<Span> {
         let raises = overlap(count, periods);
         let from_raise = |held: Span| raises.iter().find(|it| held.has(it.start)).map(|it| span(it.start, held.end));
         overlap(count / 2 + 1, periods).into_iter().filter_map(from_raise).collect()
     };
+
     let allowed = open(&possible);
     let mut cases: Vec<_> = allowed.iter().map(|it| Case { since: it.start, allowed: Some(*it) }).collect();
     let series: Vec<_> = attempts.iter().map(|attempt| span(attempt.closed, attempt.closed + window)).collect();
@@ -145,5 +153,6 @@ pub(super) fn flapping(timeline: &Timeline, attempts: &[Attempt], count: usize, 
             cases.push(Case { since: one.start, allowed: None });
         }
     }
+
     Expectation { cases, required: open(&certain), grace: None }
 }

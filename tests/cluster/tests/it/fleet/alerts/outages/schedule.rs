@@ -55,8 +55,10 @@ pub(super) fn changes(random: &mut Random, devices: usize, round: usize, length:
                 _ => vec![(start, Mode::Publishing)],
             },
         };
+
         all.extend(own.into_iter().filter(|(at, _)| *at < length).map(|(at, mode)| (at, device, mode)));
     }
+
     all.sort_by_key(|change| change.0);
     all
 }

@@ -34,6 +34,7 @@ pub(super) fn overlap(count: usize, spans: &[Span]) -> Vec<Span> {
     let valid = spans.iter().filter(|one| one.length() >= 0);
     let mut edges: Vec<(Ms, bool)> = valid.flat_map(|one| [(one.start, false), (one.end, true)]).collect();
     edges.sort_unstable();
+
     let mut periods = Vec::new();
     let mut depth = 0;
     let mut start = 0;
@@ -46,6 +47,7 @@ pub(super) fn overlap(count: usize, spans: &[Span]) -> Vec<Span> {
             start = if depth == count { time } else { start };
         }
     }
+
     periods
 }
 

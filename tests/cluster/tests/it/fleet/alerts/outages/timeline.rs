@@ -114,6 +114,7 @@ impl Timeline {
         if self.was_released(attempt) {
             return self.after(attempt.closed, STALL_MIN, 0) - STALL_MIN;
         }
+
         // A paused node finds the CONNECT when it resumes.
         let delaying = self.faults.iter().find(|fault| {
             attempt.served.is_none() && fault.nodes.contains(&attempt.node) && fault.whole.has(attempt.closed)

@@ -20,6 +20,7 @@ impl Tally {
         let required = expected.required.iter().map(|it| span(it.start, it.end.min(end) - CLOCK_TOLERANCE));
         let required: Vec<_> = required.filter(|it| it.length() > 0).collect();
         self.alerts += alerts.len();
+
         for case in expected.cases.iter().filter(|case| case.since < end) {
             match case.allowed {
                 None => self.forbidden.push(case.since),
@@ -27,22 +28,27 @@ impl Tally {
                 Some(allowed) => self.in_margin += usize::from(allowed.start < end),
             }
         }
+
         if let Some(period) = required.iter().find(|it| !alerts.iter().any(|alert| alert.covers(**it))) {
             return Err(format!("no alert covers {period:?}"));
         }
+
         for (index, alert) in alerts.iter().enumerate() {
             let mut allowed = expected.cases.iter().filter_map(|case| case.allowed);
             if !allowed.any(|it| span(it.start - CLOCK_TOLERANCE, it.end + CLOCK_TOLERANCE).covers(*alert)) {
                 return Err(format!("{alert:?} is unfounded, raised early or cleared late"));
             }
+
             let is_in = |it: Span| span(it.start + CLOCK_TOLERANCE, it.end - CLOCK_TOLERANCE).has(alert.start);
             if expected.grace.is_some_and(is_in) {
                 return Err(format!("{alert:?} is raised in the grace period"));
             }
+
             if alerts[..index].iter().any(|other| other.start < alert.end && alert.start < other.end) {
                 return Err(format!("{alert:?} overlaps another alert"));
             }
         }
+
         Ok(())
     }
 }
@@ -79,9 +85,11 @@ mod tests {
         ] {
             assert!(accepts(&expected, &[(20, 40)]) && accepts(&expected, &[(25, 40)]), "{expected:?}");
             assert!(!accepts(&expected, &[]), "{expected:?}");
+
             for wrong in [(19, 40), (26, 40), (20, 39), (20, 46)] {
                 assert!(!accepts(&expected, &[wrong]), "{wrong:?}: {expected:?}");
             }
+
             for extra in [(21, 40), (68, 69)] {
                 assert!(!accepts(&expected, &[(20, 40), extra]), "{extra:?}: {expected:?}");
             }

@@ -42,13 +42,16 @@ fn comparing_a_correct_table_is_paced_and_writes_no_row() {
     if !rollcall_test_platforms::linux_provides("/proc") {
         return;
     }
+
     let settings = ["shared_preload_libraries=pg_stat_statements", "pg_stat_statements.track_planning=on"];
     let options = PostgresOptions { settings: settings.map(str::to_owned).into(), ..PostgresOptions::default() };
     let Some(server) = Postgres::start("the cost of a status table", &options) else { return };
     server.admin_query("CREATE EXTENSION pg_stat_statements");
+
     let records = scale("RECORDS").unwrap_or(60) as usize;
     let rows = (scale("ROWS").unwrap_or(2_500) as usize).max(records);
     assert!(open_files::raised() > records.min(CONNECTIONS_MAX), "the limit of open files is too low");
+
     let server_defaults = scale("RECORDS").is_some();
     let cluster = &Cluster::start(Options { nodes: 1, replicas: 1, server_defaults, ..Options::beside_others() });
     create_table(cluster, &server);
@@ -56,11 +59,14 @@ fn comparing_a_correct_table_is_paced_and_writes_no_row() {
         "INSERT INTO device_status SELECT 'VIN' || lpad((n % {records})::text, 7, '0') || '-' || n, false, now(), 'normal' \
          FROM generate_series({records} + 1, {rows}) n"
     ));
+
     for first in (0..records).step_by(CONNECTIONS_MAX) {
         visit(cluster, "VIN", first, CONNECTIONS_MAX.min(records - first));
     }
+
     await_result(&server, "SELECT count(*) FROM device_status WHERE NOT online", &rows.to_string());
     server.query("VACUUM ANALYZE device_status");
+
     let row_versions = || server.query("SELECT sum(xmin::text::bigint) FROM device_status");
     let versions = row_versions();
 
@@ -68,19 +74,23 @@ fn comparing_a_correct_table_is_paced_and_writes_no_row() {
     let shortest = Duration::from_secs_f64(records as f64 / ROWS_PER_SECOND_MAX);
     let before = await_lookups(&server, counters(&server)[0] + 1.0, RECOVERY);
     let began = Instant::now();
+
     let cpu_ms = usage::cpu_ms(cluster);
     let after = await_lookups(&server, before[0] + records as f64, RECOVERY + shortest * 3);
     let period = began.elapsed();
     let node_ms = (usage::cpu_ms(cluster) - cpu_ms) as f64;
     let [lookups, scanned, busy_ms, buffers, wal] =
         [0, 1, 2, 3, 4].map(|at| (after[at] - before[at]) / period.as_secs_f64());
+
     println!("{records} records, {rows} rows: a period of {period:.1?}, including a pause of {PAUSE:?}");
     println!(
         "each second: {lookups:.0} lookups, {scanned:.0} scanned rows, {buffers:.0} buffers, {wal:.0} bytes of WAL"
     );
+
     let node = node_ms / period.as_secs_f64() / 10.0;
     println!("statements keep the database busy for {:.1} % of a core; the node uses {node:.1} %", busy_ms / 10.0);
     assert!(period >= shortest && scanned <= ROWS_PER_SECOND_MAX * 1.1);
+
     let status = await_sink(cluster, "status-table", RECOVERY, |status| status["pending"] == 0);
     assert!(status["repaired_rows"] == 0 && row_versions() == versions, "{status}");
 }

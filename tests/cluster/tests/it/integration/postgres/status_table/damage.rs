@@ -67,6 +67,7 @@ impl<'a> Devices<'a> {
                 scope.spawn(move || numbered.for_each(|(slot, number)| *slot = connect_device(cluster, number)));
             }
         });
+
         Devices { cluster, connections, random, events: 0 }
     }
 
@@ -103,6 +104,7 @@ impl<'a> Devices<'a> {
                 }
             }
         };
+
         deadline::timed("the status table equals the query", CONVERGENCE_MAX, turn).1
     }
 }
@@ -145,6 +147,7 @@ fn a_damaged_table_equals_the_status_query_again_within_a_minute() {
             let session = scope.spawn(|| server.query(&sql));
             devices.come_and_go(|| session.is_finished());
         });
+
         let took = devices.await_equal(&server);
         let events = devices.events - events;
         let rows = repaired();
@@ -159,17 +162,21 @@ fn a_typed_key_a_condition_and_a_generated_id_leave_no_wrong_row() {
     let Some(server) = Postgres::start("an adapted status table", &PostgresOptions::default()) else { return };
     let cluster = &Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
     server.query("CREATE TABLE typed (clientid uuid PRIMARY KEY, online boolean, timestamp timestamptz)");
+
     let mut sink = sink_at(&server.address(), "typed");
     sink["upsert_key"] = json!(["clientid"]);
     sink["online_column"] = json!("online");
+
     let sql = r#"SELECT * FROM "$events/client_connected", "$events/client_disconnected" WHERE username <> 'other'"#;
     connect(cluster, "typed", sql, &sink);
+
     let id = "6F9619FF-8B86-4011-B42D-00C04FC964FF";
     let _clients = ["rollcall00c0ffee1234", id].map(|id| cluster.connect(0, id));
     await_result(&server, "SELECT online FROM typed", "t");
     server.query("UPDATE typed SET timestamp = now(); INSERT INTO typed VALUES (gen_random_uuid(), true)");
     await_alarm(cluster, "status_table_diverged", "typed");
     assert_eq!(server.query("SELECT clientid FROM typed WHERE online").trim(), id.to_lowercase());
+
     let status = get(cluster, 0, "sinks/typed/status");
     assert!(status["accepted"] == 1 && status["repaired_rows"] == 1, "{status}");
 }

@@ -26,6 +26,7 @@ fn compare(cluster: &Cluster, server: &Postgres) -> Result<Vec<String>, String> 
     let parse = |line: &str| serde_json::from_str::<(String, Value)>(line).unwrap();
     let rows: BTreeMap<_, _> = server.try_query(ROWS)?.lines().map(parse).collect();
     let address = cluster.nodes[0].addresses.http;
+
     let authorization = http::basic(ADMIN.0, ADMIN.1);
     let headers = [("Authorization", authorization.as_str())];
     let mut next = Some(String::new());
@@ -38,8 +39,10 @@ fn compare(cluster: &Cluster, server: &Postgres) -> Result<Vec<String>, String> 
                 return Err(format!("the table has {row:?} for {client}"));
             }
         }
+
         next = page["cursor"].as_str().map(|cursor| format!("&cursor={cursor}"));
     }
+
     for ids in Vec::from_iter(rows.keys()).chunks(1_000) {
         let response =
             http::post_json(address, "/client-ids/status", &headers, &json!({"client_ids": ids}).to_string())?;
@@ -50,6 +53,7 @@ fn compare(cluster: &Cluster, server: &Postgres) -> Result<Vec<String>, String> 
             }
         }
     }
+
     Ok(rows.into_iter().filter(|(_, row)| row[0] == true).map(|(id, _)| id).collect())
 }
 
