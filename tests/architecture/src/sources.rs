@@ -103,6 +103,44 @@ pub fn breaches_of_doc_examples(files: &[SourceFile]) -> Breaches {
     breaches
 }
 
+/// Statements that bind a tuple pattern to a tuple of separate values, each of which should have its own `let`.
+#[must_use]
+pub fn breaches_of_joined_bindings(files: &[SourceFile]) -> Breaches {
+    let mut breaches = Breaches::new();
+    for file in files {
+        for (start, keyword) in file.text.match_indices(" let ") {
+            let before = &file.text[..start];
+            let starts_line = before.trim_end_matches(' ').ends_with('\n');
+
+            if starts_line && joins_values(&file.text[start + keyword.len()..]).is_some() {
+                breaches.push(format!("{}:{}: give each value its own `let`", file.path, before.lines().count()));
+            }
+        }
+    }
+    breaches
+}
+
+/// Returns `Some` if the text after `let` has the form `(…) = (…);`.
+fn joins_values(statement: &str) -> Option<&str> {
+    let after_pattern = skip_parentheses(statement)?;
+    let value = after_pattern.strip_prefix(" =")?.trim_start();
+    skip_parentheses(value)?.strip_prefix(';')
+}
+
+/// Returns the text after the parenthesized group that it starts with.
+fn skip_parentheses(text: &str) -> Option<&str> {
+    let inside = text.strip_prefix('(')?;
+
+    let mut depth = 1;
+    for (position, parenthesis) in inside.match_indices(['(', ')']) {
+        depth += if parenthesis == "(" { 1 } else { -1 };
+        if depth == 0 {
+            return Some(&inside[position + 1..]);
+        }
+    }
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -131,6 +169,19 @@ mod tests {
         assert_eq!(breaches.len(), 2, "{breaches:?}");
         assert!(breaches[0].starts_with("b.rs: 701 lines"), "{breaches:?}");
         assert!(breaches[1].contains("a.rs, 700"), "{breaches:?}");
+    }
+
+    #[test]
+    fn a_let_may_take_a_tuple_apart_but_not_join_values() {
+        let breaches =
+            |statement: &str| breaches_of_joined_bindings(&[file("a.rs", &format!("fn f() {{\n    {statement}\n}}"))]);
+
+        assert_eq!(breaches("let (a, b) = (f(), 1);"), ["a.rs:2: give each value its own `let`"]);
+        assert_eq!(breaches("let (a, (b, c)) =\n        (1, f());").len(), 1);
+
+        assert_eq!(breaches("let (a, b) = f();"), Breaches::new());
+        assert_eq!(breaches("let (a, b) = (0..9).partition(f);"), Breaches::new());
+        assert_eq!(breaches("let (Some(a), Some(b)) = (a, b) else { return };"), Breaches::new());
     }
 
     #[test]

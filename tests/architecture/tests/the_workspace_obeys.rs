@@ -105,6 +105,11 @@ fn no_example_in_a_comment_is_left_uncompiled() {
 }
 
 #[test]
+fn each_value_has_its_own_let() {
+    assert_none(sources::breaches_of_joined_bindings(&sources_under(&["crates", "tests"], &["rs"])));
+}
+
+#[test]
 fn every_file_starts_with_a_header_comment() {
     assert_none(sources::breaches_of_heads(&sources_under(&["crates", "tests"], &["rs"])));
 }
