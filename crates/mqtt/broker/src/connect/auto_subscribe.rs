@@ -31,8 +31,9 @@ impl AutoSubscriber {
         })
     }
 
-    /// Suspends the subscriptions that are denied, and skips those beyond a limit. Fails if the cluster cannot store one,
-    /// so that the client retries instead of waiting for messages that never come.
+    /// Adds the client's auto-subscriptions. A denied one is added as suspended, and one that exceeds a limit is
+    /// skipped. Fails if the cluster cannot store a subscription, so that the client retries instead of waiting for
+    /// messages that never come.
     pub(super) async fn subscribe(&self, connection: &Arc<Connection>) -> Result<(), ConnectRefusal> {
         let missing = self.missing_subscriptions(connection);
         if missing.is_empty() {
@@ -61,7 +62,8 @@ impl AutoSubscriber {
             }
         }
 
-        // These come last, so that they displace no allowed subscription at a limit.
+        // Add the denied subscriptions as suspended. They come last, so that they do not use up a limit that an allowed
+        // subscription needs.
         let results = Box::pin(self.subscriber.subscribe_suspended(connection, denied)).await;
         if results.contains(&SubscribeResult::Refused(ReasonCode::UnspecifiedError)) {
             return Err(ConnectRefusal::Unavailable);
@@ -82,12 +84,13 @@ impl AutoSubscriber {
             certificate: connection.account.certificate.as_deref(),
         });
 
-        let too_large =
+        // Remove the filters that exceed the topic limits. `skipped` counts those that the rules have already left out.
+        let oversized_count =
             subscriptions.extract_if(.., |subscription| !self.fits_topic_limits(&subscription.filter)).count();
-        Metrics::record_auto_subscriptions("invalid", skipped + too_large);
-        if skipped + too_large > 0 {
+        Metrics::record_auto_subscriptions("invalid", skipped + oversized_count);
+        if skipped + oversized_count > 0 {
             let client_id = connection.client_id.as_str();
-            let count = skipped + too_large;
+            let count = skipped + oversized_count;
             tracing::debug!(?client_id, count, "skipped auto-subscriptions whose filter is invalid for this client");
         }
 

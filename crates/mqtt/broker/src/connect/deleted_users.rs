@@ -12,12 +12,12 @@ impl Connector {
     pub(super) async fn claim(
         &self,
         client_id: &ClientId,
-        details: impl Fn() -> ClaimDetails,
+        build_claim: impl Fn() -> ClaimDetails,
     ) -> Result<ClaimGranted, ClaimError> {
-        let result = self.coordinator.claim(client_id, &details).await;
+        let result = self.coordinator.claim(client_id, &build_claim).await;
 
         if result == Err(ClaimError::OtherAccount) && Box::pin(self.free_id_of_deleted_user(client_id)).await {
-            return self.store.claim(details()).await;
+            return self.store.claim(build_claim()).await;
         }
         result
     }
@@ -25,15 +25,15 @@ impl Connector {
     /// Frees a client id that is bound only by the session of a deleted user. Returns true if the claim should be
     /// retried.
     async fn free_id_of_deleted_user(&self, client_id: &ClientId) -> bool {
-        let Ok(Some(holder)) = self.store.last_claim(client_id.clone()).await else { return false };
-        if holder.online() || self.admission.last_deletion(&holder.username).is_none() {
+        let Ok(Some(last_claim)) = self.store.last_claim(client_id.clone()).await else { return false };
+        if last_claim.online() || self.admission.last_deletion(&last_claim.username).is_none() {
             return false;
         }
 
         // A user of that name was deleted, but the session may belong to a newer user with the same name.
         let Ok(session) = self.inboxes.find_session(client_id).await else { return false };
         if let Some(session) = session
-            && *session.username == *holder.username
+            && *session.username == *last_claim.username
             && !self.admission.belongs_to_deleted_user(&session)
         {
             return false;
@@ -41,8 +41,9 @@ impl Connector {
 
         // Expiring the session frees the id. Retry even if this write changes nothing, because the background check may
         // have freed the id first.
-        let Ok(committed) = self.store.record_session_expiry(client_id, holder.epoch, 0) else { return false };
-        committed.await.is_ok()
+        let expiry_s = 0;
+        let Ok(commit) = self.store.record_session_expiry(client_id, last_claim.epoch, expiry_s) else { return false };
+        commit.await.is_ok()
     }
 
     /// Deletes the client's inbox if it belongs to a deleted user. Claims and inboxes compare users only by name.

@@ -45,9 +45,9 @@ impl FlappingLimit {
 
 /// Increments the client id's count and returns it. Returns 0 if the table has no space for a new id.
 fn increment(counts: &mut HashMap<ClientId, u32>, client_id: &ClientId) -> u32 {
-    if let Some(times) = counts.get_mut(client_id) {
-        *times = times.saturating_add(1);
-        return *times;
+    if let Some(attempts) = counts.get_mut(client_id) {
+        *attempts = attempts.saturating_add(1);
+        return *attempts;
     }
 
     if counts.len() >= TRACKED_IDS_MAX {

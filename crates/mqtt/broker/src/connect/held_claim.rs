@@ -22,8 +22,11 @@ const ROUTING_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// How long those messages delay a DISCONNECT or keep a session attached to its inbox, unless they wait for a commit.
 const DETACH_DELAY_MAX: Duration = Duration::from_millis(250);
 
-/// Returns the release reason that discards the will of a CONNECT that is not accepted (MQTT-3.1.2-8). A delayed will
-/// stays if the session resumes, because the claim has cancelled the previous connection's will in its favor.
+/// Returns the reason with which to release the claim if this CONNECT is rejected. `Normal` discards the will, which
+/// must not be published for a rejected CONNECT (MQTT-3.1.2-8).
+///
+/// Returns `None` if there is no will to discard. A delayed will is also kept if the session resumes, because the claim
+/// has cancelled the previous connection's delayed will and this one replaces it.
 pub(super) fn will_discarding_reason(request: &ConnectRequest) -> Option<DisconnectReason> {
     let will = request.will.as_ref()?;
     let replaces_delayed_will = will.delay_s > 0 && !request.clean_start;
@@ -80,7 +83,8 @@ impl Connector {
         let end = Some(ConnectionEnd { at_ms: wall_clock().unix_ms(), reason: reason.name().to_owned() });
         self.closed.record(&connection.client_id, ConnectionRecord { end, ..connection.describe() });
 
-        let detached = self.sessions.detach_from_inbox(&connection.session, false);
+        let delete_inbox = false;
+        let pending_detach = self.sessions.detach_from_inbox(&connection.session, delete_inbox);
         self.sessions.detach_connection(connection);
 
         self.update_online_gauge();
@@ -97,13 +101,14 @@ impl Connector {
             let _ = self.store.record_session_expiry(&connection.client_id, connection.epoch, expiry_s);
         }
 
-        let released = self.release_after_messages(connection, reason);
-        let Some(detached) = detached else { return Some(released) };
+        let pending_release = self.release_after_messages(connection, reason);
+        let Some(pending_detach) = pending_detach else { return Some(pending_release) };
+
         // Wait until the inbox is detached, so that a client that sees the socket close and reconnects is not sent
         // messages that it already acknowledged.
         Some(Box::pin(async move {
-            detached.await;
-            released.await
+            pending_detach.await;
+            pending_release.await
         }))
     }
 
@@ -111,7 +116,7 @@ impl Connector {
     fn release_after_messages(&self, connection: &Arc<Connection>, reason: DisconnectReason) -> RecordFuture {
         let client_id = connection.client_id.clone();
         let epoch = connection.epoch;
-        let Some(routed) = self.unrouted.pending(Some(&client_id)) else {
+        let Some(routing) = self.unrouted.pending(Some(&client_id)) else {
             return self.store.release(client_id, epoch, reason);
         };
 
@@ -123,19 +128,19 @@ impl Connector {
         if !reason.triggers_will() {
             // The client has discarded its will. If the release waited, a quick reconnect would count as a takeover and
             // publish that will. So release at once, and delay only the socket's close.
-            let released = self.store.release(client_id, epoch, reason);
+            let pending_release = self.store.release(client_id, epoch, reason);
             return Box::pin(async move {
-                if timeout(ROUTING_TIMEOUT, routed).await.is_err() {
+                if timeout(ROUTING_TIMEOUT, routing).await.is_err() {
                     OrderWait::MessagesBeforeClose.record_timeout();
                 }
-                released.await
+                pending_release.await
             });
         }
 
         // The release publishes the will. It runs in a task, because the caller may drop the returned future.
         let store = self.store.clone();
         let task = self.unrouted.tasks.spawn(async move {
-            if timeout(ROUTING_TIMEOUT, routed).await.is_err() {
+            if timeout(ROUTING_TIMEOUT, routing).await.is_err() {
                 OrderWait::MessagesBeforeClose.record_timeout();
             }
             store.release(client_id, epoch, reason).await
@@ -251,8 +256,10 @@ impl HeldClaim {
             self.record_waiting_disconnect();
         }
 
-        let routed = self.connector.unrouted.pending(Some(&connection.client_id));
-        let Some(routed) = routed else { return };
+        let routing = self.connector.unrouted.pending(Some(&connection.client_id));
+        let Some(routing) = routing else { return };
+
+        // Only a DISCONNECT or a session with an inbox needs the wait.
         if !is_disconnect && !connection.session.has_inbox() {
             return;
         }
@@ -261,13 +268,13 @@ impl HeldClaim {
         let give_up = async {
             sleep(DETACH_DELAY_MAX).await;
 
-            // Retained messages that wait for their commit get more time, unless an overdue takeover requests a close:
-            // the release must precede its claim.
+            // If the connection is closing while retained messages wait for their commit, keep waiting for them. Stop
+            // when a takeover requests the close, because the release must precede the new claim.
             if connection.closing_with_commits.get().is_some() {
                 connection.close_requested().await;
             }
         };
-        select(Box::pin(timeout(ROUTING_TIMEOUT, routed)), Box::pin(give_up)).await;
+        select(Box::pin(timeout(ROUTING_TIMEOUT, routing)), Box::pin(give_up)).await;
     }
 
     /// Releases the claim. The caller must close the socket first, unless the client has sent DISCONNECT.
@@ -287,9 +294,9 @@ impl HeldClaim {
     fn release_inner(mut self, reason: DisconnectReason) -> Option<RecordFuture> {
         self.released = true;
         let finish = || self.connector.finish_connection(&self.connection, reason);
-        let released = self.connector.coordinator.while_releasing(&self.connection, finish);
+        let pending_release = self.connector.coordinator.while_releasing(&self.connection, finish);
         self.connector.registry.activity.record_close(&self.connection, reason);
-        released
+        pending_release
     }
 }
 

@@ -1,4 +1,7 @@
 //! Attaches a connection to its session's inbox after the claim is granted.
+//!
+//! A *receipt* records that a QoS 2 message of the client was stored for export, so that a resent message is not
+//! exported twice. It must be released before the client reuses the packet id.
 
 use crate::{
     client_session::{
@@ -37,7 +40,7 @@ use tokio_util::task::TaskTracker;
 /// Timeout for notifying the other nodes that the session's QoS 0 messages must now go to this node. An unresponsive
 /// node delays a CONNECT by at most this long.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long a lagging feed delays the CONNECT of a session that adds a route.
+/// The maximum time that a CONNECT waits for this node to read the partitions' feeds, if its session adds a route.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An inbox that was attached for a CONNECT. Dropping it detaches the inbox unless a connection holds the session.
@@ -47,6 +50,7 @@ pub(crate) struct AttachedInbox {
     pub(crate) session: Arc<ClientSession>,
     pub(crate) resumed: bool,
     is_subscribed: bool,
+    /// True if a filter is not a pattern of the client's own id, such as `devices/{id}/#`.
     has_filter_without_pattern: bool,
     /// Subscriptions whose retained messages were not all delivered to an earlier connection.
     pending_retained: Vec<Subscription>,
@@ -57,6 +61,7 @@ struct CommittedAttach {
     readers: Arc<GroupReaders>,
     link: InboxLink,
     attached: AttachResult,
+    /// The filters of the subscriptions that are suspended, because the client lacks the permission.
     suspended: Vec<String>,
 }
 
@@ -131,13 +136,14 @@ impl InboxAttacher {
         granted: &ClaimGranted,
         incarnation: Incarnation,
     ) -> Result<Option<AttachedInbox>, ConnectRefusal> {
-        let Some((committed, released)) = self.commit_attach(request, granted, incarnation).await? else {
+        let Some((committed, receipt_release)) = self.commit_attach(request, granted, incarnation).await? else {
             request.attach_params.session_expiry_s = 0;
             return Ok(None);
         };
 
         let has_messages = committed.attached.next > committed.attached.first;
-        self.start_delivery(self.create_session(committed, request, granted), released, has_messages).await.map(Some)
+        let inbox = self.create_session(committed, request, granted);
+        self.start_delivery(inbox, receipt_release, has_messages).await.map(Some)
     }
 
     /// Commits the attach in the client's inbox group. Returns `None` if the session needs no inbox, or the group is
@@ -149,17 +155,22 @@ impl InboxAttacher {
         incarnation: Incarnation,
     ) -> Result<Option<(CommittedAttach, ReceiptRelease)>, ConnectRefusal> {
         // A session is identified by the epoch of the claim that began it.
-        let Some(session) = granted.session else { return Ok(None) };
-        let is_new = session == granted.epoch;
+        let Some(session_epoch) = granted.session else { return Ok(None) };
+        let is_new_session = session_epoch == granted.epoch;
 
-        // The client's previous connection on this node may still be attached. A new session also ends its inbox.
+        // The client's previous connection on this node may still be attached to the inbox, so detach it. If this
+        // CONNECT starts a new session, the old inbox is also deleted.
         if let Some(previous_session) = self.registry.session(&request.client_id) {
-            drop(self.sessions.detach_from_inbox(&previous_session, is_new));
+            drop(self.sessions.detach_from_inbox(&previous_session, is_new_session));
         }
-        if is_new && request.attach_params.session_expiry_s == 0 {
+
+        // A new session that ends with its connection needs no inbox.
+        if is_new_session && request.attach_params.session_expiry_s == 0 {
             return Ok(None);
         }
 
+        // Find the Raft group that stores this client's inbox. `readers` is this node's state for that group:
+        // `readers.link` identifies the group, and `readers.link.log` accepts its proposals.
         let group = self.inboxes.log().map(|log| log.group_of(&request.client_id));
         let readers =
             group.and_then(|group| self.inboxes.groups.get(&group)).ok_or(ConnectRefusal::SessionsUnavailable)?;
@@ -169,23 +180,31 @@ impl InboxAttacher {
 
         // The previous detach must be proposed before this attach.
         self.sessions.await_detach(&request.client_id).await;
-        if let Some(capacity) = readers.link.log.wait_for_capacity(readers.link.id) {
-            capacity.await;
+
+        // Wait if the group's proposal queue is full.
+        if let Some(capacity_wait) = readers.link.log.wait_for_capacity(readers.link.id) {
+            capacity_wait.await;
         }
 
         let Some((mut attached, suspended)) =
-            readers.link.attach(request, granted.epoch, session, incarnation, &self.session_tasks).await?
+            readers.link.attach(request, granted.epoch, session_epoch, incarnation, &self.session_tasks).await?
         else {
+            // The group is full. The client is accepted, but its session is not stored.
             self.metrics.record_limit_hit("inbox_bytes");
             self.metrics.record_loss(Loss::of_client(LossReason::SessionNotStored, &request.client_id), 1);
             return Ok(None);
         };
 
+        // If the attach has ended the client's previous session, report that.
         self.session_events.report_ended_inboxes(attached.ended.take().into_iter().collect());
-        let link = InboxLink { session, ..InboxLink::new(readers.link.clone(), attached.attachment, incarnation) };
+        let link = InboxLink {
+            session: session_epoch,
+            ..InboxLink::new(readers.link.clone(), attached.attachment, incarnation)
+        };
 
-        // An earlier connection may have ended before it released the receipts of its accepted QoS 2 messages.
-        let released = if attached.awaiting_pubrel.is_empty() {
+        // An earlier connection may have ended before it released the receipts of its accepted QoS 2 messages. Build
+        // the future that releases them; `start_delivery` awaits it.
+        let receipt_release = if attached.awaiting_pubrel.is_empty() {
             None
         } else {
             let receipts = Receipts {
@@ -198,24 +217,25 @@ impl InboxAttacher {
             Some(receipts.release(&self.exporter.receipt_groups(readers.link.id), &attached.awaiting_pubrel))
         };
 
-        Ok(Some((CommittedAttach { readers: readers.clone(), link, attached, suspended }, released)))
+        Ok(Some((CommittedAttach { readers: readers.clone(), link, attached, suspended }, receipt_release)))
     }
 
     /// Announces the session's routes and reads its first messages.
     async fn start_delivery(
         &self,
         inbox: AttachedInbox,
-        released: ReceiptRelease,
+        receipt_release: ReceiptRelease,
         has_messages: bool,
     ) -> Result<AttachedInbox, ConnectRefusal> {
-        if OptionFuture::from(released).await == Some(false) {
+        // Reject the CONNECT if there are receipts to release and the release fails.
+        if OptionFuture::from(receipt_release).await == Some(false) {
             return Err(ConnectRefusal::Unavailable);
         }
 
         // QoS 0 messages bypass the inbox, so the other nodes must learn that the session is now here.
         if inbox.is_subscribed
-            && let Some(announced) = self.subscriptions.announce_session(&inbox.session)
-            && timeout(ANNOUNCE_TIMEOUT, announced).await.is_err()
+            && let Some(announcement) = self.subscriptions.announce_session(&inbox.session)
+            && timeout(ANNOUNCE_TIMEOUT, announcement).await.is_err()
         {
             OrderWait::SessionRoutes.record_timeout();
         }
@@ -250,49 +270,61 @@ impl InboxAttacher {
         let CommittedAttach { readers, link, attached, suspended } = committed;
         let AttachResult {
             attachment,
-            index,
+            index: log_index,
             resumed,
             mut subscriptions,
-            first,
-            sent_below: sent,
-            next,
-            awaiting_pubrel: accepted,
+            first: first_message,
+            sent_below,
+            next: next_message,
+            awaiting_pubrel,
             ..
         } = attached;
 
-        let owner = (self.registry.next_number(), request.client_id.clone(), request.username.clone());
-        let start = InboxStart { first, sent, unreported_max: UNREPORTED_MAX, accepted };
+        let session_number = self.registry.next_number();
+        let session_ids = (session_number, request.client_id.clone(), request.username.clone());
+        let start = InboxStart {
+            first: first_message,
+            sent: sent_below,
+            unreported_max: UNREPORTED_MAX,
+            accepted: awaiting_pubrel,
+        };
         let session = Arc::new(ClientSession::with_inbox(
-            owner,
+            session_ids,
             link,
             start,
             granted.epoch,
             request.attach_params.session_expiry_s,
         ));
+
+        // Track whether the nodes of the client's previous connections have learned that their claims are revoked.
         if !Mutant::InboxSessionNotifiesNoOwner.is_on() {
             session.revocations.start(&*self.store, &request.client_id, granted);
         }
 
         // The inbox may hold QoS 0 messages from the offline period. Live ones must not overtake them.
-        if self.config.queue_qos_0 && next > first {
-            session.place_barrier_at(next);
+        let has_queued_messages = next_message > first_message;
+        if self.config.queue_qos_0 && has_queued_messages {
+            session.place_barrier_at(next_message);
         }
 
+        // Load the inbox's subscriptions into this node's subscription table.
         let is_subscribed = !subscriptions.is_empty();
         let has_filter_without_pattern = subscriptions
             .iter()
             .any(|subscription| IdPattern::of(request.client_id.as_str(), &subscription.filter).is_none());
         if is_subscribed {
-            let all = subscriptions.iter().map(Into::into).collect();
-            self.subscriptions.import(&session, all, |subscription| suspended.contains(&subscription.filter));
+            let stored_subscriptions = subscriptions.iter().map(Into::into).collect();
+            self.subscriptions
+                .import(&session, stored_subscriptions, |subscription| suspended.contains(&subscription.filter));
             self.limits.update_subscription_gauge();
         }
 
         // Have the group's reader deliver this inbox's messages from now on.
-        readers.link.last_seen_index.fetch_max(index.0, Ordering::SeqCst);
+        readers.link.last_seen_index.fetch_max(log_index.0, Ordering::SeqCst);
         readers.sessions.lock().insert(attachment, session.clone());
         readers.session_added.notify_one();
 
+        // Keep the subscriptions that have not received all their retained messages. `finish_attach` resumes them.
         subscriptions.retain(|subscription| subscription.retained.is_some());
         AttachedInbox {
             readers,
@@ -317,7 +349,8 @@ impl InboxAttacher {
             }
         };
 
-        // The client's permissions may have changed. The request of a suspended subscription waits until it resumes.
+        // The client's permissions may have changed, so skip a subscription that is now denied. A suspended one is not
+        // skipped, because its request waits in the scheduler until it is resumed.
         for stored in &inbox.pending_retained {
             let rollcall_types::Subscription { filter, qos, subscription_id, .. } = stored.into();
             if !connection.may_subscribe(&self.admission, &filter, qos)
@@ -327,12 +360,12 @@ impl InboxAttacher {
             }
 
             let RetainedOffset { partition, after } = stored.retained.clone().unwrap_or_default();
-            let from = match after {
+            let resume_position = match after {
                 Some(topic) => RetainedPosition::after_topic(partition, &topic),
                 None => RetainedPosition { partition, within: None },
             };
             link.begin_retained_copy(&filter);
-            self.retained.enqueue_request(connection, filter, qos, subscription_id, from);
+            self.retained.enqueue_request(connection, filter, qos, subscription_id, resume_position);
         }
     }
 }
@@ -360,7 +393,7 @@ impl GroupLink {
         self: &Arc<Self>,
         request: &SessionRequest,
         epoch: Epoch,
-        session: Epoch,
+        session_epoch: Epoch,
         incarnation: Incarnation,
         tasks: &TaskTracker,
     ) -> Result<Option<(AttachResult, Vec<String>)>, ConnectRefusal> {
@@ -368,7 +401,7 @@ impl GroupLink {
         let attach = Attach {
             client_id: request.client_id.clone(),
             epoch,
-            session,
+            session: session_epoch,
             username: request.username.clone(),
             identity: request.identity.to_bytes(),
             expiry_s,
@@ -376,7 +409,8 @@ impl GroupLink {
         };
         let proposed = self.log.propose(self.id, incarnation, Operation::Attach(Box::new(attach)));
 
-        // If this future is dropped during the wait, the guard still has the proposal and undoes the attach.
+        // If this future is dropped during the wait, the guard `attaching` still holds the proposal and undoes the
+        // attach. Clearing `proposed` after the wait disarms the guard.
         let mut attaching =
             PendingAttach { proposed: Some(proposed), group: self.clone(), incarnation, expiry_s, tasks };
         let outcome = OptionFuture::from(attaching.proposed.as_mut()).await;
@@ -410,7 +444,8 @@ impl Drop for PendingAttach<'_> {
         let incarnation = self.incarnation;
         let expiry_s = self.expiry_s;
 
-        // The task ends with the serving term at the latest, and the group's queue bounds the number of such tasks.
+        // Wait for the outcome in a task, and detach again if the attach has succeeded. The task ends with this node's
+        // incarnation at the latest, and the group's proposal queue bounds the number of such tasks.
         self.tasks.spawn(async move {
             if let Ok(
                 Outcome::Attached(attached)

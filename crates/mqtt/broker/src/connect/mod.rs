@@ -20,6 +20,10 @@
 //!
 //! The auto-subscriptions follow (`auto_subscribe.rs`), and then the caller sends the CONNACK. From step 5 on, a guard
 //! releases the claim if a step fails or the future is dropped (`held_claim.rs`).
+//!
+//! Claims are stored in Raft groups called *partitions*. A partition's *feed* is the ordered stream of its changes,
+//! including the wills that became due. *Read checks* are permission checks on each message that is sent to a client
+//! (`read_checks.rs`).
 
 pub(crate) mod authorize;
 pub(crate) mod auto_subscribe;
@@ -211,8 +215,8 @@ impl Connector {
         });
 
         let deadline = Instant::now() + Duration::from_millis(self.config.connect_deadline_ms);
-        let admitted = self.admit_and_claim(request, &peer, verified, rejection, deadline).instrument(span.clone());
-        let result = timeout_at(deadline, admitted).await.unwrap_or(Err(ConnectRefusal::Unavailable));
+        let connecting = self.admit_and_claim(request, &peer, verified, rejection, deadline).instrument(span.clone());
+        let result = timeout_at(deadline, connecting).await.unwrap_or(Err(ConnectRefusal::Unavailable));
 
         span.record("result", result.as_ref().map_or_else(|refusal| refusal.name(), |_| "accepted"));
         match &result {
@@ -239,11 +243,12 @@ impl Connector {
             return Err(ConnectRefusal::ShuttingDown);
         }
         let incarnation = self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
-        let capacity = self.overload.check(&request, from).await?;
+        let capacity_request = self.overload.check(&request, from).await?;
 
-        // Step 2: Users and policies may change during the login. The version lets step 9 detect that.
+        // Step 2: Users and policies may change during the login. Step 9 compares the version of the access rules to
+        // detect that. The token marks the login as in progress until this function returns.
         let access_version = self.admission.access_version();
-        let _unregistered = self.access.logins.begin();
+        let _login_token = self.access.logins.begin();
         let login = Box::pin(self.authorizer.admit(&request, from, verified, rejection));
         let (account, has_identity, _in_flight) = self.overload.authenticate(login).await.inspect_err(|refusal| {
             if matches!(refusal, ConnectRefusal::Busy | ConnectRefusal::RateExceeded) {
@@ -259,24 +264,25 @@ impl Connector {
             will.message = modified;
         }
 
-        // Step 3: `claim` starts only when it has a slot. Its large futures are allocated then, so that a waiting
-        // CONNECT stays small.
+        // Step 3: `overload.admit` polls the future `claim` only once this CONNECT has a slot. The large futures are
+        // boxed inside it, so that a waiting CONNECT uses little memory.
         let authorized = AuthorizedConnect { request, account, has_identity, peer, incarnation, access_version };
-        let committed = Notify::new();
+        let writes_committed = Notify::new();
         let claim = async {
             // A drain may have begun during the wait for the slot.
             if self.sockets.is_draining() {
                 return Err(ConnectRefusal::ShuttingDown);
             }
 
-            let held = Box::pin(self.claim_and_register(authorized, rejection, &committed)).await?;
+            let held = Box::pin(self.claim_and_register(authorized, rejection, &writes_committed)).await?;
             Box::pin(self.auto_subscriber.subscribe(held.connection())).await?;
 
-            // The CONNECT is accepted, so from now on a lost connection publishes its will.
+            // The CONNECT is accepted. Clear the drop reason that discards the will, so that from now on a lost
+            // connection publishes its will.
             Ok(held.with_drop_reason(None))
         };
 
-        self.overload.admit(&capacity, deadline, committed.notified(), claim).await
+        self.overload.admit(&capacity_request, deadline, writes_committed.notified(), claim).await
     }
 
     /// Runs steps 4 to 10 of the module comment. Notifies `committed` after their last write to Raft, which frees the
@@ -313,7 +319,8 @@ impl Connector {
         let protocol = request.protocol;
         drop(request);
 
-        // Only the claim reveals a connection on another node, so a takeover cannot be counted earlier.
+        // Count a takeover if the claim has displaced another connection. That connection may be on another node, so
+        // the takeover is not known before the claim.
         if granted.displaced.is_some() {
             self.takeovers.admit(&client_id, self.config.client_takeovers_per_minute, self.lease.now());
         }
@@ -328,7 +335,8 @@ impl Connector {
             Box::pin(self.delete_inbox_of_deleted_user(&client_id)).await?;
         }
 
-        // Step 7: Attach the inbox. Only auto-subscriptions write after this, so the next CONNECT may have the slot.
+        // Step 7: Attach the inbox. This is the last write to Raft except for auto-subscriptions, so free the slot for
+        // the next CONNECT.
         let inbox = self.attacher.attach(&mut session_request, &granted, incarnation).await?;
         let inbox_session = inbox.as_ref().map(|inbox| inbox.session.clone());
         committed.notify_one();
@@ -342,11 +350,14 @@ impl Connector {
         claim_guard.mark_attached();
 
         // Step 9: Create the session, unless the inbox has provided one.
-        let number = self.registry.next_number();
-        let is_clean = session_request.attach_params.session_expiry_s == 0;
+        let connection_number = self.registry.next_number();
+        let ends_with_connection = session_request.attach_params.session_expiry_s == 0;
         let (session, uses_inbox_session) =
-            self.sessions.resume_or_create(session_request, inbox_session, number, granted.epoch);
-        if is_clean && !uses_inbox_session {
+            self.sessions.resume_or_create(session_request, inbox_session, connection_number, granted.epoch);
+
+        // Track whether the nodes of the client's previous connections have learned that their claims are revoked. For
+        // a session with an inbox, step 7 has started this.
+        if ends_with_connection && !uses_inbox_session {
             session.revocations.start(&*self.store, &client_id, &granted);
         }
 
@@ -355,7 +366,7 @@ impl Connector {
         let read_checks = self.read_checks.select(&account, &session, session_present);
         let claim_time = if granted.history.is_some() { Some(claimed_at) } else { None };
         let params = ConnectionParams {
-            number,
+            number: connection_number,
             client_id,
             epoch: granted.epoch,
             incarnation,
@@ -502,10 +513,10 @@ fn continues_earlier_session(granted: &ClaimGranted) -> bool {
 }
 
 /// Closes a local connection that was taken over. A connection on another node learns of its takeover from the store.
-fn close_replaced_connection(displaced: Option<Arc<Connection>>) {
-    if let Some(displaced) = displaced {
-        displaced.mark_claim_ended();
-        displaced.request_close(CloseReason::Takeover);
+fn close_replaced_connection(replaced: Option<Arc<Connection>>) {
+    if let Some(replaced) = replaced {
+        replaced.mark_claim_ended();
+        replaced.request_close(CloseReason::Takeover);
     }
 }
 

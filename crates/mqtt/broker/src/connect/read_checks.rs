@@ -1,4 +1,5 @@
-//! Selects the permission checks for the messages that a new connection receives.
+//! Selects a new connection's *read checks*: the permission checks that each message must pass before it is sent to the
+//! client, in addition to the check at SUBSCRIBE.
 
 use crate::{
     client_session::ClientSession,
@@ -55,16 +56,16 @@ impl ReadCheckSelector {
     }
 }
 
-fn read_checks(resources: &Resources, shared: &Arc<SharedDispatcher>, scope: ReadCheckScope) -> Arc<ReadChecks> {
-    let shared = Arc::downgrade(shared);
-    let table = Arc::downgrade(&resources.subscriptions);
+fn read_checks(resources: &Resources, dispatcher: &Arc<SharedDispatcher>, scope: ReadCheckScope) -> Arc<ReadChecks> {
+    let dispatcher = Arc::downgrade(dispatcher);
+    let subscription_table = Arc::downgrade(&resources.subscriptions);
     let redispatch = move |Delivery { message, qos, group, .. }: &Delivery| {
         // A shared subscription's message that this member may not read goes to another member, except at QoS 0.
-        if let Some(shared) = shared.upgrade()
+        if let Some(dispatcher) = dispatcher.upgrade()
             && let Some(group) = group
             && *qos > QoS::AtMostOnce
         {
-            shared.enqueue_orphan(
+            dispatcher.enqueue_orphan(
                 message,
                 UnservedGroup { group: group.clone(), tried: BTreeSet::new(), client_hash: 0 },
             );
@@ -76,6 +77,8 @@ fn read_checks(resources: &Resources, shared: &Arc<SharedDispatcher>, scope: Rea
         scope,
         grants_any_filter: scope == ReadCheckScope::EveryTopic && resources.config.filter_at_delivery,
         redispatch: Box::new(redispatch),
-        subscriptions: Box::new(move |session| table.upgrade().map(|table| table.export(session)).unwrap_or_default()),
+        subscriptions: Box::new(move |session| {
+            subscription_table.upgrade().map(|table| table.export(session)).unwrap_or_default()
+        }),
     })
 }

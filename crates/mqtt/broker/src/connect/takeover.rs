@@ -1,7 +1,8 @@
 //! Lets a client's previous connection finish before a new claim revokes it: its waiting messages are routed, and a
 //! DISCONNECT that its node has read is committed, which discards the will (MQTT-3.14.4-3).
 //!
-//! The partition defers such a claim and names the owner. The new node asks that owner to prepare, and claims again.
+//! The *owner* is the node that holds the current claim. If that is another node, the partition *defers* the new claim:
+//! it does not apply the claim, and returns the owner. The new node asks the owner to finish, and claims again.
 
 use crate::{
     connection::{Connection, registry::Registry},
@@ -26,7 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// How long an owner that does not respond delays a CONNECT. An owner that is only busy must respond in time, or it
 /// drops the packets that it has read.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Claims then do not wait for that owner for this long, nor while it stays unreachable.
+/// After an owner has failed to respond, claims do not wait for it for this long, nor while it stays unreachable.
 const EXEMPTION_PERIOD: Duration = Duration::from_secs(1);
 /// How long the owner waits for routing before it replies that it needs more time.
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(100);
@@ -73,35 +74,39 @@ impl TakeoverCoordinator {
     pub(super) async fn claim(
         &self,
         client_id: &ClientId,
-        details: &impl Fn() -> ClaimDetails,
+        build_claim: &impl Fn() -> ClaimDetails,
     ) -> Result<ClaimGranted, ClaimError> {
-        let first_attempt = details();
+        let first_attempt = build_claim();
         self.wait_for_local_connection(&first_attempt).await;
 
         let mut result = self.store.claim_or_defer(first_attempt, self.exempt_owners()).await;
         let deferred_at = Instant::now();
-        let mut is_overdue = false;
-        while let Err(ClaimError::Deferred(holder)) = result {
+        let mut are_packets_overdue = false;
+        while let Err(ClaimError::Deferred(current_claim)) = result {
             let waited = deferred_at.elapsed();
-            let must_wait = match holder {
-                // An election may have used up all the time. The owner still gets one request that declares its
-                // packets overdue, so that it processes those that it can.
-                Some(claim) if waited < DEFERRAL_MAX || !is_overdue => {
-                    is_overdue = waited >= BACKLOG_TIMEOUT;
-                    Box::pin(self.owner_needs_time(client_id, claim, is_overdue)).await
+            let must_wait = match current_claim {
+                // The owner is known, so ask whether it needs more time. A leader election may have used up all of
+                // `DEFERRAL_MAX`. Even then the owner gets one request that declares its packets overdue, so that it
+                // processes those that it can.
+                Some(claim) if waited < DEFERRAL_MAX || !are_packets_overdue => {
+                    are_packets_overdue = waited >= BACKLOG_TIMEOUT;
+                    Box::pin(self.owner_needs_time(client_id, claim, are_packets_overdue)).await
                 }
+
+                // The partition has not named the owner. Retry while there is time.
                 _ if waited < DEFERRAL_MAX => true,
                 _ => {
                     OrderWait::Takeover.record_timeout();
                     false
                 }
             };
+
             if !must_wait {
-                return self.store.claim(details()).await;
+                return self.store.claim(build_claim()).await;
             }
 
             sleep(waited.clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX)).await;
-            result = self.store.claim_or_defer(details(), self.exempt_owners()).await;
+            result = self.store.claim_or_defer(build_claim(), self.exempt_owners()).await;
         }
 
         result
@@ -122,8 +127,8 @@ impl TakeoverCoordinator {
     async fn wait_for_local_connection(&self, claim: &ClaimDetails) {
         let Some(previous) = self.find_local_connection(&claim.client_id) else {
             // The connection is gone, but some of its messages may still wait to be routed.
-            if let Some(routed) = self.unrouted.pending(Some(&claim.client_id))
-                && Box::pin(timeout(DEFERRAL_MAX, routed)).await.is_err()
+            if let Some(routing) = self.unrouted.pending(Some(&claim.client_id))
+                && Box::pin(timeout(DEFERRAL_MAX, routing)).await.is_err()
             {
                 OrderWait::Takeover.record_timeout();
             }
@@ -135,17 +140,18 @@ impl TakeoverCoordinator {
             return;
         }
 
-        // A cancelled CONNECT may have left a confirmation behind. This call consumes it, so that the wait below gets
-        // a new one.
+        // `check_socket` asks the connection to confirm that it has read its socket. A cancelled CONNECT may have left
+        // an old confirmation behind. This call consumes it, so that the wait below gets a new one.
         previous.waiting.check_socket();
 
-        let finished = async {
+        let finish_packets = async {
+            // Let the packets be processed normally first. After the timeout, wait again with the packets overdue.
             if timeout(BACKLOG_TIMEOUT, self.wait_for_packets(&previous, false)).await.is_err() {
                 self.wait_for_packets(&previous, true).await;
             }
             OptionFuture::from(self.unrouted.pending(Some(&claim.client_id))).await;
         };
-        if Box::pin(timeout(DEFERRAL_MAX, finished)).await.is_err() {
+        if Box::pin(timeout(DEFERRAL_MAX, finish_packets)).await.is_err() {
             OrderWait::Takeover.record_timeout();
         }
     }
@@ -165,14 +171,14 @@ impl TakeoverCoordinator {
         let Some(links) = self.peers.links.as_deref() else { return Vec::new() };
 
         let mut unresponsive = self.unresponsive.lock();
-        unresponsive.retain(|owner, until| {
+        unresponsive.retain(|owner, exempt_until| {
             let now = Instant::now();
 
             // A failed node counts as live until its lease expires. Its exemption is renewed until then.
-            if *until <= now && !links.is_reachable(owner.node) && links.live_peers().contains(&owner.node) {
-                *until = now + EXEMPTION_PERIOD;
+            if *exempt_until <= now && !links.is_reachable(owner.node) && links.live_peers().contains(&owner.node) {
+                *exempt_until = now + EXEMPTION_PERIOD;
             }
-            *until > now
+            *exempt_until > now
         });
 
         unresponsive.keys().copied().collect()
@@ -199,12 +205,13 @@ impl TakeoverCoordinator {
     /// Handles [`PeerRequest::PrepareTakeover`]. A client that has no overdue packets stays connected, because the new
     /// CONNECT may still fail.
     pub(crate) async fn prepare(&self, client_id: &ClientId, claim: ReplacedClaim, discard_backlog: bool) -> PeerReply {
+        // The claim belongs to another incarnation of this node, so there is nothing to finish.
         if self.lease.current() != Some(claim.owner.incarnation) {
             return PeerReply::None;
         }
 
         let connection = self.registry.connection_of(client_id).filter(|current| current.epoch == claim.epoch);
-        let flushed = async {
+        let flush = async {
             if let Some(connection) = &connection {
                 self.wait_for_packets(connection, discard_backlog).await;
             }
@@ -219,7 +226,7 @@ impl TakeoverCoordinator {
         };
 
         // `Unavailable` asks the new node for more time.
-        timeout(ROUTING_TIMEOUT, flushed).await.unwrap_or(PeerReply::Unavailable)
+        timeout(ROUTING_TIMEOUT, flush).await.unwrap_or(PeerReply::Unavailable)
     }
 
     /// Returns true if the claim of `epoch` is about to be released. `connection` held it when the request arrived.
@@ -233,12 +240,15 @@ impl TakeoverCoordinator {
         self.may_be_releasing(client_id)
     }
 
-    /// A claim without a connection is being released, unless it belongs to a CONNECT in progress. After a DISCONNECT,
-    /// such a CONNECT may also be a later one that is queued behind the release.
+    /// Returns true if a claim that has no registered connection may be in the middle of its release. The alternative
+    /// is that the claim belongs to a CONNECT in progress. But if the last connection ended with a DISCONNECT, the
+    /// CONNECT in progress may be a later one that is queued behind the release.
     fn may_be_releasing(&self, client_id: &ClientId) -> bool {
         let (_, is_connecting) = self.registry.slot_status(client_id);
         let last_end = self.closed.find(client_id).into_iter().next().and_then(|record| record.end);
-        !is_connecting || last_end.is_some_and(|end| end.reason == DisconnectReason::Normal.name())
+        let ended_with_disconnect = last_end.is_some_and(|end| end.reason == DisconnectReason::Normal.name());
+
+        !is_connecting || ended_with_disconnect
     }
 
     /// Waits until the connection has processed all packets that have reached its socket. The caller sets the timeout.
@@ -255,8 +265,8 @@ impl TakeoverCoordinator {
 
         // A packet may wait behind earlier messages whose recipients are being looked up, so cancel those lookups.
         // Later messages get a new token and wait as usual, because the new CONNECT may still fail.
-        if let Some(waits) = connection.lookup_waits.lock().take() {
-            waits.cancel();
+        if let Some(lookup_token) = connection.lookup_waits.lock().take() {
+            lookup_token.cancel();
         }
 
         if is_done {
@@ -265,12 +275,13 @@ impl TakeoverCoordinator {
 
         // `set_overdue` returns true only once, so only one task is spawned.
         if is_overdue && !connection.waiting.is_empty() && connection.waiting.set_overdue() {
-            // A DISCONNECT must be committed before the claim. Any other connection is left to the claim, but may now miss
-            // a SUBACK, so it ends even if the new CONNECT fails.
-            let grace = if connection.waiting.has_disconnect() { RETRY_DELAY_MAX } else { DEFERRAL_MAX };
+            // Close the connection after a grace period. The period is short if a DISCONNECT waits, because its release
+            // must be committed before the new claim. Otherwise the new claim normally closes the connection first. The
+            // timer is still needed in case the new CONNECT fails, because the client may now miss a SUBACK.
+            let grace_period = if connection.waiting.has_disconnect() { RETRY_DELAY_MAX } else { DEFERRAL_MAX };
             let connection = connection.clone();
             self.unrouted.tasks.spawn(async move {
-                sleep(grace).await;
+                sleep(grace_period).await;
                 connection.request_close(CloseReason::Takeover);
             });
         }

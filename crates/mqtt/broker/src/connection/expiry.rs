@@ -43,20 +43,20 @@ impl CredentialExpiries {
     /// Sets or replaces the connection's expiry time from the account's credentials.
     pub(crate) fn track(&self, connection: &Arc<Connection>, account: &Account) {
         let Some(expires_at_ms) = account.expires_at_ms else { return self.untrack(connection) };
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let left_ms = expires_at_ms.saturating_sub(u64::try_from(unix.as_millis()).unwrap_or(u64::MAX));
-        let at = connection.now().plus_ms(left_ms);
+        let unix_now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let left_ms = expires_at_ms.saturating_sub(u64::try_from(unix_now.as_millis()).unwrap_or(u64::MAX));
+        let expires_at = connection.now().plus_ms(left_ms);
         connection.mark_expiring();
 
-        let mut watched = self.schedule.lock();
-        watched.remove(connection.number);
+        let mut schedule = self.schedule.lock();
+        schedule.remove(connection.number);
 
-        let is_first = watched.by_time.first_key_value().is_none_or(|((first, _), _)| at < *first);
-        watched.by_connection.insert(connection.number, at);
-        watched.by_time.insert((at, connection.number), Arc::downgrade(connection));
-        drop(watched);
+        let is_earliest = schedule.by_time.first_key_value().is_none_or(|((first, _), _)| expires_at < *first);
+        schedule.by_connection.insert(connection.number, expires_at);
+        schedule.by_time.insert((expires_at, connection.number), Arc::downgrade(connection));
+        drop(schedule);
 
-        if is_first {
+        if is_earliest {
             self.earliest_changed.notify_one();
         }
     }
@@ -70,17 +70,17 @@ impl CredentialExpiries {
 
     /// Removes and returns the connections whose credentials have expired, and the time until the next expiry.
     pub(crate) fn take_expired(&self, now: BootTime) -> (Vec<Arc<Connection>>, Option<Duration>) {
-        let mut watched = self.schedule.lock();
-        let mut due = Vec::new();
+        let mut schedule = self.schedule.lock();
+        let mut expired = Vec::new();
         loop {
-            let Some(first) = watched.by_time.first_entry() else { return (due, None) };
+            let Some(first) = schedule.by_time.first_entry() else { return (expired, None) };
             let (at, number) = *first.key();
             if at > now {
-                return (due, Some(Duration::from_millis(at.since(now))));
+                return (expired, Some(Duration::from_millis(at.since(now))));
             }
 
-            due.extend(first.remove().upgrade());
-            watched.by_connection.remove(&number);
+            expired.extend(first.remove().upgrade());
+            schedule.by_connection.remove(&number);
         }
     }
 }

@@ -134,29 +134,29 @@ pub(crate) struct ConnectionParams {
 }
 
 impl Connection {
-    pub(crate) fn new(identity: ConnectionParams, lease: Arc<dyn LeaseGate>, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(params: ConnectionParams, lease: Arc<dyn LeaseGate>, metrics: Arc<Metrics>) -> Self {
         Connection {
-            number: identity.number,
-            client_id: identity.client_id,
-            epoch: identity.epoch,
-            incarnation: identity.incarnation,
-            account: identity.account,
-            source: identity.address.ip(),
-            source_port: identity.address.port(),
+            number: params.number,
+            client_id: params.client_id,
+            epoch: params.epoch,
+            incarnation: params.incarnation,
+            account: params.account,
+            source: params.address.ip(),
+            source_port: params.address.port(),
             received: PacketCounters::default(),
             sent: PacketCounters::default(),
-            protocol: identity.protocol,
+            protocol: params.protocol,
             connected_at_ms: wall_clock().unix_ms(),
             undelivered: Mutex::default(),
             has_undelivered: AtomicBool::new(false),
             migrated_to: OnceLock::new(),
-            session: identity.session,
+            session: params.session,
             signals: ConnectionSignals::default(),
             calls: OnceLock::new(),
             rate: Mutex::default(),
             last_publish: LastPublish::default(),
             has_waiting_publish: AtomicBool::new(false),
-            keep_alive_s: Mutex::new(identity.keep_alive_s),
+            keep_alive_s: Mutex::new(params.keep_alive_s),
             recent_message_ids: Mutex::default(),
             claimed_at: None,
             has_abandoned_publish: AtomicBool::new(false),
@@ -256,10 +256,10 @@ impl Connection {
 
     /// Polls for the connection's next command. Close requests and keep-alive changes are always returned, but packets
     /// only if the caller has capacity for them. Only the connection's own task may call this.
-    pub fn poll_next(&self, cx: &mut Context<'_>, has_room: bool) -> Poll<ConnectionCommand> {
+    pub fn poll_next(&self, cx: &mut Context<'_>, has_capacity: bool) -> Poll<ConnectionCommand> {
         match self.poll_signal(cx) {
-            Poll::Pending => self.poll_outgoing(cx, has_room).map(ConnectionCommand::Send),
-            Poll::Ready(ConnectionSignal::Close(order)) => Poll::Ready(ConnectionCommand::Close(order)),
+            Poll::Pending => self.poll_outgoing(cx, has_capacity).map(ConnectionCommand::Send),
+            Poll::Ready(ConnectionSignal::Close(reason)) => Poll::Ready(ConnectionCommand::Close(reason)),
             Poll::Ready(ConnectionSignal::KeepAlive(seconds)) => Poll::Ready(ConnectionCommand::KeepAlive(seconds)),
         }
     }
@@ -276,21 +276,21 @@ impl Connection {
     }
 
     /// The second half of [`Self::poll_next`].
-    pub fn poll_outgoing(&self, cx: &mut Context<'_>, has_room: bool) -> Poll<Outgoing> {
-        if let Some(call) = self.calls.get().and_then(|calls| calls.next_outgoing(self, cx.waker(), has_room)) {
+    pub fn poll_outgoing(&self, cx: &mut Context<'_>, has_capacity: bool) -> Poll<Outgoing> {
+        if let Some(call) = self.calls.get().and_then(|calls| calls.next_outgoing(self, cx.waker(), has_capacity)) {
             return Poll::Ready(call);
         }
 
-        let mut noticed = PollStats::default();
+        let mut stats = PollStats::default();
         let now = batch::now(&*self.lease);
-        let next = self.session.poll_outgoing(self.number, cx, has_room, now, &mut noticed);
+        let next = self.session.poll_outgoing(self.number, cx, has_capacity, now, &mut stats);
 
-        if noticed.expired > 0 {
-            self.metrics.record_loss(self.session.loss(LossReason::Expired, QoS::AtLeastOnce), noticed.expired);
+        if stats.expired > 0 {
+            self.metrics.record_loss(self.session.loss(LossReason::Expired, QoS::AtLeastOnce), stats.expired);
         }
 
-        if noticed.stalls > 0 {
-            self.metrics.record_inflight_stalls(noticed.stalls);
+        if stats.stalls > 0 {
+            self.metrics.record_inflight_stalls(stats.stalls);
         }
 
         if let Poll::Ready(Outgoing::Publish(publish)) = &next
@@ -312,7 +312,8 @@ impl Connection {
     pub fn discard_oversized(&self, publish: &OutgoingPublish) {
         let mut loss = self.session.loss(LossReason::PacketTooLarge, publish.delivery.qos);
 
-        // A call fails visibly, and after a takeover the next connection gets the message.
+        // Two cases do not count as the loss of a guaranteed message. The caller of a point-to-point call gets an
+        // error. And if the session was taken over, its next connection gets the message.
         loss.is_guaranteed &= self.with_session(|session| {
             session.is_some_and(|session| {
                 let is_call = publish.packet_id.is_some_and(|id| session.is_direct(id));
@@ -375,36 +376,36 @@ impl Connection {
         self.signals.close_reason()
     }
 
-    pub(crate) fn request_close(&self, order: CloseReason) -> bool {
-        if order == CloseReason::Takeover && Mutant::DisplacedStaysOpen.is_on() {
+    pub(crate) fn request_close(&self, reason: CloseReason) -> bool {
+        if reason == CloseReason::Takeover && Mutant::DisplacedStaysOpen.is_on() {
             return false;
         }
-        self.signals.request_close(order)
+        self.signals.request_close(reason)
     }
 
     /// Like [`Self::request_close`], but a persistent session first finishes the QoS 2 handshakes that its client has
     /// started. The handshakes could continue on another node, but a Mosquitto client publishes those messages again if
     /// its first reconnect fails. Any session first processes its [`WaitingPackets`].
-    pub(crate) fn close_after_handshakes(&self, order: CloseReason) {
+    pub(crate) fn close_after_handshakes(&self, reason: CloseReason) {
         if self.session.has_inbox() {
             self.with_session(|session| session.map(Session::stop_new_handshakes));
         }
 
         if self.session.has_inbox() || !self.waiting.is_empty() {
-            self.signals.defer_close(order);
+            self.signals.defer_close(reason);
         } else {
-            self.request_close(order);
+            self.request_close(reason);
         }
     }
 
     /// Applies a deferred close request if no packet waits and no QoS 2 handshake is open. The connection's task calls
     /// this after flushing its output.
     pub fn on_output_flushed(&self) {
-        if let Some(order) = self.signals.deferred_reason()
+        if let Some(reason) = self.signals.deferred_reason()
             && self.waiting.is_empty()
             && !self.with_session(|session| session.is_some_and(|session| session.has_open_handshakes()))
         {
-            self.request_close(order);
+            self.request_close(reason);
         }
     }
 
@@ -460,14 +461,17 @@ impl Connection {
     #[must_use]
     pub fn wait_committed(&self) -> Option<BoxFuture<'static, bool>> {
         let link = self.session.inbox.as_ref()?;
-        let Some(proposed) = link.unsubscribe_proposed.lock().clone().filter(|proposed| !proposed.is_cancelled())
+
+        // An UNSUBSCRIBE may not be proposed to the inbox yet. Its token is cancelled once it is.
+        let Some(unsubscribe_token) =
+            link.unsubscribe_proposed.lock().clone().filter(|unsubscribe_token| !unsubscribe_token.is_cancelled())
         else {
             return Some(Box::pin(link.wait_committed()));
         };
 
         let session = self.session.clone();
         Some(Box::pin(async move {
-            proposed.cancelled().await;
+            unsubscribe_token.cancelled().await;
             OptionFuture::from(session.inbox.as_deref().map(InboxLink::wait_committed)).await.unwrap_or(false)
         }))
     }

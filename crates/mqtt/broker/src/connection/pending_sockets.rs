@@ -30,14 +30,14 @@ struct WaitingSocket {
 impl PendingSockets {
     /// Adds a socket that starts waiting for its client. Returns its position, for [`PendingSockets::remove`].
     pub(crate) fn insert(&mut self, since: BootTime, eviction_signal: Arc<Notify>) -> u64 {
-        let place = self.next_position;
+        let position = self.next_position;
         self.next_position += 1;
-        self.waiting.insert(place, WaitingSocket { since, eviction_signal, eviction_requested: false });
-        place
+        self.waiting.insert(position, WaitingSocket { since, eviction_signal, eviction_requested: false });
+        position
     }
 
-    pub(crate) fn remove(&mut self, place: u64) {
-        if self.waiting.remove(&place).is_some_and(|waiting| waiting.eviction_requested) {
+    pub(crate) fn remove(&mut self, position: u64) {
+        if self.waiting.remove(&position).is_some_and(|waiting| waiting.eviction_requested) {
             self.evictions_requested -= 1;
         }
     }
@@ -55,9 +55,9 @@ impl PendingSockets {
                 continue;
             }
 
-            let waited = now.since(waiting.since);
-            if waited < EVICTION_GRACE_MS {
-                return Some(EVICTION_GRACE_MS - waited);
+            let waited_ms = now.since(waiting.since);
+            if waited_ms < EVICTION_GRACE_MS {
+                return Some(EVICTION_GRACE_MS - waited_ms);
             }
 
             waiting.eviction_requested = true;

@@ -64,23 +64,28 @@ impl Connection {
     }
 
     fn check_read(&self, checks: &ReadChecks, topic: &str, qos: QoS) -> bool {
-        let ReadChecks { admission, scope, subscriptions, .. } = checks;
+        let ReadChecks { admission, scope, subscriptions: list_subscriptions, .. } = checks;
 
-        // A rule such as `eq t/#` allows a filter, but none of its topics.
-        let delivers = |one: &Subscription| {
-            filter_matches(split_shared(&one.filter).map_or(one.filter.as_str(), |(_, filter)| filter), topic)
-                && self.may_subscribe(admission, &one.filter, one.qos)
+        // A rule such as `eq t/#` allows a filter, but none of its topics. So unless every topic is checked, it is
+        // enough that an allowed subscription matches the topic.
+        let is_allowed_match = |subscription: &Subscription| {
+            let topic_filter =
+                split_shared(&subscription.filter).map_or(subscription.filter.as_str(), |(_, filter)| filter);
+            filter_matches(topic_filter, topic) && self.may_subscribe(admission, &subscription.filter, subscription.qos)
         };
 
         self.is_allowed_from(|source| admission.may_read(&self.account, &self.client_id, topic, qos, source))
-            || (*scope != ReadCheckScope::EveryTopic && subscriptions(&self.session).iter().any(delivers))
+            || (*scope != ReadCheckScope::EveryTopic && list_subscriptions(&self.session).iter().any(is_allowed_match))
     }
 
     /// Returns true if the message is forbidden. It is then removed from the session and must not be sent.
     pub(super) fn withhold_if_forbidden(&self, publish: &OutgoingPublish) -> bool {
-        let (Some(checks), delivery) = (&self.read_checks, &publish.delivery) else { return false };
-        let is_unchanged = || self.account.login.as_ref().is_none_or(|login| login.version() == 0);
-        if (checks.scope == ReadCheckScope::NewLogin && is_unchanged())
+        let Some(checks) = &self.read_checks else { return false };
+        let delivery = &publish.delivery;
+
+        // A new login needs no check until a refresh has changed it.
+        let is_login_unchanged = || self.account.login.as_ref().is_none_or(|login| login.version() == 0);
+        if (checks.scope == ReadCheckScope::NewLogin && is_login_unchanged())
             || self.check_read(checks, &delivery.message.topic, delivery.qos)
         {
             return false;
@@ -95,7 +100,8 @@ impl Connection {
         loss.is_guaranteed &= delivery.group.is_none();
         self.metrics.record_loss(loss, 1);
 
-        // The client may already have a QoS 2 message that is resent (MQTT-4.8.2-5).
+        // Offer a shared subscription's message to the other members, unless it is a resent QoS 2 message. This client
+        // may already have that one (MQTT-4.8.2-5).
         if !(publish.dup && delivery.qos == QoS::ExactlyOnce) {
             (checks.redispatch)(delivery);
         }

@@ -93,12 +93,14 @@ impl Registry {
     pub(crate) async fn acquire_connect_lock(
         self: &Arc<Self>,
         client_id: &ClientId,
-        max: usize,
+        waiters_max: usize,
     ) -> Result<ConnectLock, ConnectQueueFull> {
         loop {
-            let waiting = {
+            let lock_receiver = {
                 let mut shard = self.shard(client_id).lock();
                 let slot = shard.entry(client_id.clone()).or_default();
+
+                // The queue exists exactly while a CONNECT holds the lock, so creating it takes the lock.
                 match &mut slot.connect_queue {
                     None => {
                         slot.connect_queue = Some(Box::default());
@@ -106,18 +108,18 @@ impl Registry {
                     }
                     Some(queue) => {
                         queue.waiting.retain(|sender| !sender.is_closed());
-                        if queue.waiting.len() >= max {
+                        if queue.waiting.len() >= waiters_max {
                             return Err(ConnectQueueFull);
                         }
 
-                        let (sender, waiting) = oneshot::channel();
+                        let (sender, lock_receiver) = oneshot::channel();
                         queue.waiting.push_back(sender);
-                        waiting
+                        lock_receiver
                     }
                 }
             };
 
-            if let Ok(lock) = waiting.await {
+            if let Ok(lock) = lock_receiver.await {
                 return Ok(lock);
             }
             // The sender is never dropped without sending the lock. If it were, the loop would queue again.
@@ -126,26 +128,26 @@ impl Registry {
 
     /// Passes the connect lock to the next waiting CONNECT, or removes the queue if it is empty.
     pub(crate) fn release_connect_lock(self: &Arc<Self>, client_id: &ClientId) {
-        let next = {
+        let next_waiter = {
             let mut shard = self.shard(client_id).lock();
             let Some(slot) = shard.get_mut(client_id) else { return };
             let Some(queue) = &mut slot.connect_queue else { return };
             queue.ended_epoch = None;
 
-            let next = queue.waiting.pop_front();
-            if next.is_none() {
+            let next_waiter = queue.waiting.pop_front();
+            if next_waiter.is_none() {
                 slot.connect_queue = None;
                 if slot.is_empty() {
                     shard.remove(client_id);
                 }
             }
 
-            next
+            next_waiter
         };
 
-        if let Some(next) = next {
+        if let Some(next_waiter) = next_waiter {
             // If the receiver is gone, the error contains the lock, and dropping it passes the lock to the next waiter.
-            drop(next.send(ConnectLock::new(self.clone(), client_id.clone())));
+            drop(next_waiter.send(ConnectLock::new(self.clone(), client_id.clone())));
         }
     }
 
@@ -219,15 +221,18 @@ impl Registry {
     pub(crate) fn record_claim_end(&self, client_id: &ClientId, epoch: Epoch) -> EndedClaimLookup {
         let mut shard = self.shard(client_id).lock();
         let Some(slot) = shard.get_mut(client_id) else { return EndedClaimLookup::NotFound };
-        let present = slot.connection.as_ref().filter(|present| present.epoch <= epoch);
-        if let Some(connecting) = &mut slot.connect_queue
-            && present.is_none_or(|present| present.epoch < epoch)
+        let affected = slot.connection.as_ref().filter(|affected| affected.epoch <= epoch);
+
+        // If no registered connection holds exactly this claim, it may belong to the CONNECT in progress. Record the
+        // epoch, so that this CONNECT fails when it registers.
+        if let Some(queue) = &mut slot.connect_queue
+            && affected.is_none_or(|affected| affected.epoch < epoch)
         {
-            connecting.ended_epoch = connecting.ended_epoch.max(Some(epoch));
-            return present.cloned().map_or(EndedClaimLookup::Recorded, EndedClaimLookup::Found);
+            queue.ended_epoch = queue.ended_epoch.max(Some(epoch));
+            return affected.cloned().map_or(EndedClaimLookup::Recorded, EndedClaimLookup::Found);
         }
 
-        present.cloned().map_or(EndedClaimLookup::NotFound, EndedClaimLookup::Found)
+        affected.cloned().map_or(EndedClaimLookup::NotFound, EndedClaimLookup::Found)
     }
 
     /// Returns the epoch of the client's connection, and whether a CONNECT is in progress.

@@ -41,33 +41,33 @@ pub enum ConnectionSignal {
 impl ConnectionSignals {
     /// Requests a close. The first reason wins, except that a lost lease overrides any other. Returns false if the
     /// connection is already closed or closing.
-    pub(crate) fn request_close(&self, order: CloseReason) -> bool {
+    pub(crate) fn request_close(&self, reason: CloseReason) -> bool {
         self.closing.store(true, Ordering::SeqCst);
 
-        let (first, waker) = {
+        let (is_first_request, waker) = {
             let mut inner = self.inner.lock();
             if inner.closed {
                 return false;
             }
 
-            let first = inner.close_reason.is_none();
-            if first || order == CloseReason::NodeLost {
-                inner.close_reason = Some(order);
+            let is_first_request = inner.close_reason.is_none();
+            if is_first_request || reason == CloseReason::NodeLost {
+                inner.close_reason = Some(reason);
             }
 
-            (first, inner.waker.take())
+            (is_first_request, inner.waker.take())
         };
 
         if let Some(waker) = waker {
             waker.wake();
         }
 
-        first
+        is_first_request
     }
 
     /// Stores a close request for the connection's task to apply later, and wakes the task. The first request wins.
-    pub(crate) fn defer_close(&self, order: CloseReason) {
-        self.deferred.get_or_init(|| order);
+    pub(crate) fn defer_close(&self, reason: CloseReason) {
+        self.deferred.get_or_init(|| reason);
         let waker = self.inner.lock().waker.take();
         if let Some(waker) = waker {
             waker.wake();
@@ -117,8 +117,8 @@ impl ConnectionSignals {
     /// Polls for the next signal. A close request takes priority.
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<ConnectionSignal> {
         let mut inner = self.inner.lock();
-        if let Some(order) = inner.close_reason {
-            return Poll::Ready(ConnectionSignal::Close(order));
+        if let Some(reason) = inner.close_reason {
+            return Poll::Ready(ConnectionSignal::Close(reason));
         }
 
         if let Some(keep_alive_s) = inner.keep_alive_s.take() {

@@ -136,26 +136,27 @@ impl Sockets {
     /// client or a TLS handshake, but not those whose CONNECT is in progress.
     pub async fn limit_pending(&self, max: usize) {
         loop {
-            let fewer = self.changed.notified();
-            tokio::pin!(fewer);
-            fewer.as_mut().enable();
+            let changed = self.changed.notified();
+            tokio::pin!(changed);
+            changed.as_mut().enable();
 
-            let too_many = self.pending().saturating_sub(max);
-            if too_many == 0 {
+            let excess = self.pending().saturating_sub(max);
+            if excess == 0 {
                 return;
             }
 
-            let next = self.awaiting_client.lock().request_evictions(too_many, self.lease.now());
-            let one_may_be_asked = async {
-                match next {
+            // Evict the oldest idle sockets. If the next one is still in its grace period, try again when that ends.
+            let grace_left_ms = self.awaiting_client.lock().request_evictions(excess, self.lease.now());
+            let grace_period_end = async {
+                match grace_left_ms {
                     Some(milliseconds) => sleep(Duration::from_millis(milliseconds)).await,
                     None => pending().await,
                 }
             };
 
             tokio::select! {
-                () = fewer => {}
-                () = one_may_be_asked => {}
+                () = changed => {}
+                () = grace_period_end => {}
             }
         }
     }
@@ -166,15 +167,15 @@ impl Sockets {
 
     async fn wait_until(&self, reached: impl Fn() -> bool) {
         loop {
-            let fewer = self.changed.notified();
-            tokio::pin!(fewer);
-            fewer.as_mut().enable();
+            let changed = self.changed.notified();
+            tokio::pin!(changed);
+            changed.as_mut().enable();
 
             if reached() {
                 return;
             }
 
-            fewer.await;
+            changed.await;
         }
     }
 }
@@ -200,7 +201,7 @@ impl OpenSocket {
     /// Waits for an eviction request. Never returns if the socket is not waiting for its client.
     pub async fn eviction_requested(&self) {
         match &self.wait_entry {
-            Some(place) => place.eviction_signal.notified().await,
+            Some(entry) => entry.eviction_signal.notified().await,
             None => pending().await,
         }
     }
@@ -209,15 +210,15 @@ impl OpenSocket {
     /// already been spared the maximum number of times.
     #[must_use]
     pub fn try_defer_eviction(&mut self) -> bool {
-        let has = self.deferrals_left > 0;
+        let may_defer = self.deferrals_left > 0;
         self.deferrals_left = self.deferrals_left.saturating_sub(1);
-        has
+        may_defer
     }
 
     /// Marks the socket as waiting for this node, so it cannot be evicted.
     pub fn end_client_wait(&mut self) {
-        if let Some(place) = self.wait_entry.take() {
-            self.sockets.awaiting_client.lock().remove(place.position);
+        if let Some(entry) = self.wait_entry.take() {
+            self.sockets.awaiting_client.lock().remove(entry.position);
         }
     }
 

@@ -58,6 +58,7 @@ impl ConnectQueue {
             self.has_waiter.notified().await;
 
             while idle_probes < IDLE_PROBES {
+                // A timer that fires late shows that the runtime is short of CPU.
                 let due = Instant::now() + PROBE_INTERVAL;
                 sleep(PROBE_INTERVAL).await;
 
@@ -105,6 +106,8 @@ impl ConnectQueue {
             }
         };
 
+        // Hold the slot until the work finishes, signals that it is idle, or has run for `SLOT_TIMEOUT`. In the last
+        // two cases, the work continues without the slot.
         let mut work = pin!(work);
         tokio::select! {
             biased;

@@ -154,9 +154,9 @@ impl OverloadControl {
         &self,
         login: impl Future<Output = Result<T, ConnectRefusal>>,
     ) -> Result<T, ConnectRefusal> {
-        let others = self.authenticating.fetch_add(1, SeqCst);
+        let other_logins = self.authenticating.fetch_add(1, SeqCst);
         let _counted = Counted(&self.authenticating);
-        if others < self.handshakes_max() / 2 {
+        if other_logins < self.handshakes_max() / 2 {
             return login.await;
         }
         timeout(CONGESTED_AUTHENTICATION_TIMEOUT, login).await.unwrap_or_else(|_| Err(self.record_busy()))
@@ -171,15 +171,16 @@ impl OverloadControl {
         idle: impl Future<Output = ()>,
         claim: impl Future<Output = Result<T, ConnectRefusal>>,
     ) -> Result<T, ConnectRefusal> {
-        let checked = async {
-            let others = self.claiming.fetch_add(1, SeqCst);
+        let check_and_claim = async {
+            let others_claiming = self.claiming.fetch_add(1, SeqCst);
             let _counted = Counted(&self.claiming);
-            self.check_capacity(request, others)?;
+            self.check_capacity(request, others_claiming)?;
             claim.await
         };
 
+        // The queue returns `None` if no slot is free early enough for the claim to finish by the deadline.
         let latest_start = deadline.checked_sub(CLAIM_ALLOWANCE).unwrap_or(deadline);
-        self.queue.run(latest_start, idle, checked).await.unwrap_or_else(|| Err(self.record_busy()))
+        self.queue.run(latest_start, idle, check_and_claim).await.unwrap_or_else(|| Err(self.record_busy()))
     }
 
     /// Checks that open files and memory allow this client, in addition to the `claiming` CONNECTs that are ahead of

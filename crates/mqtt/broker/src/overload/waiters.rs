@@ -52,7 +52,9 @@ impl Waiters {
         self.arrivals.values().next().map_or(Duration::ZERO, |since| now.duration_since(*since))
     }
 
-    /// A burst may queue without limit at first, because the throughput is not known yet.
+    /// Returns true if the oldest CONNECT has waited too long, or if the queue is longer than its recent throughput.
+    /// The second test applies only once the queue has lasted for a while, because the throughput of a new burst is not
+    /// known yet.
     pub(super) fn is_congested(&mut self, now: Instant) -> bool {
         self.expire_starts(now);
         let is_old = |since: Instant| now.duration_since(since) >= CONGESTION_DELAY;

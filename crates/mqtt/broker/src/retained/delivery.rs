@@ -118,16 +118,18 @@ impl Retained {
         let Some(mut commands) = self.command_receiver.lock().take() else { return };
         let mut scheduler = Scheduler::default();
         loop {
+            // Start page reads up to the concurrency limit. A new request may first have to wait until the other nodes
+            // have stored their retained messages.
             while scheduler.reading.len() < READ_CONCURRENCY
                 && let Some(mut request) = scheduler.ready.pop_front()
             {
                 match self.start_once(&mut request) {
-                    Some(outdated) => scheduler.delayed.spawn(self.clone().flush_peers(outdated, request)),
+                    Some(outdated_round) => scheduler.delayed.spawn(self.clone().flush_peers(outdated_round, request)),
                     None => scheduler.reading.spawn(self.clone().serve_page(request)),
                 };
             }
 
-            let released_at = scheduler.held_back.front().map(|(at, _)| *at);
+            let release_at = scheduler.held_back.front().map(|(at, _)| *at);
             tokio::select! {
                 command = commands.recv() => match command {
                     Some(SchedulerCommand::RetainedRequest(request)) => self.schedule_request(&mut scheduler, request),
@@ -162,13 +164,16 @@ impl Retained {
                         self.schedule_request(&mut scheduler, request);
                     }
                 }
-                () = sleep_until_deadline(released_at) => self.release_oldest_session(&mut scheduler, HOLD_BACK_TIMEOUT),
+                () = sleep_until_deadline(release_at) => self.release_oldest_session(&mut scheduler, HOLD_BACK_TIMEOUT),
             }
         }
     }
 
     fn schedule_request(&self, scheduler: &mut Scheduler, mut request: Box<RetainedRequest>) {
         request.has_started = false;
+
+        // A connection has one active request at a time. It has an entry in this map while one is active, and its
+        // further requests wait in that entry.
         match scheduler.waiting_by_connection.get_mut(&request.connection.number) {
             Some(queue) if queue.len() >= REQUESTS_PER_CONNECTION_MAX => {
                 self.metrics.record_dropped(DropReason::RetainedUnavailable);
@@ -248,6 +253,7 @@ impl Retained {
         }
         request.connection.session.begin_retained_read(request.subscribe);
 
+        // Advance to the next partition that may hold a matching message. If there is none, the request is complete.
         let RetainedRequest { candidates, filter, next, .. } = &mut *request;
         if !candidates.seek(&**store, filter, next).await {
             return PageOutcome::Finished(request);
@@ -296,44 +302,50 @@ impl Retained {
         }
 
         // Stop before the first message that would overtake an earlier one of its topic. A retry continues there.
-        let delayed = self.first_delayed(&mut request, &messages).await;
-        messages.truncate(delayed.unwrap_or(usize::MAX));
+        let first_delayed_index = self.first_delayed(&mut request, &messages).await;
+        messages.truncate(first_delayed_index.unwrap_or(usize::MAX));
 
         // Queue the messages. Those for a persistent session's inbox are copied in runs, and the others one by one.
         let session = request.connection.session.clone();
-        let granted = request.qos;
-        let is_copied = |message: &Message| session.reads_from_inbox(granted.min(message.qos));
-        let mut done = 0;
-        while let Some((message, age)) = messages.get(done) {
+        let granted_qos = request.qos;
+        let uses_inbox = |message: &Message| session.reads_from_inbox(granted_qos.min(message.qos));
+        let mut done_count = 0;
+        while let Some((message, age)) = messages.get(done_count) {
             // The page may hold messages that were published after the subscription ended.
             if self.is_cancelled(&request) {
-                request.advance_past(&messages[..done]);
+                request.advance_past(&messages[..done_count]);
                 return self.pause_or_finish(request);
             }
 
-            let copies = messages[done..].iter().take_while(|(message, _)| is_copied(message)).count();
-            let queued = match copies {
+            let inbox_run_len = messages[done_count..].iter().take_while(|(message, _)| uses_inbox(message)).count();
+            let queued = match inbox_run_len {
                 0 => self.queue_message(&mut request, message, *age).map(usize::from),
-                _ => request.copy_to_inbox(&messages[done..done + copies]).await,
+                _ => request.copy_to_inbox(&messages[done_count..done_count + inbox_run_len]).await,
             };
 
             match queued {
+                // No message could be queued, so retry from here. Only a copy to the inbox is abandoned at this point
+                // if it has stalled.
                 Ok(0) => {
-                    request.advance_past(&messages[..done]);
-                    return if copies > 0 { self.retry_or_abandon(request) } else { PageOutcome::RetryLater(request) };
+                    request.advance_past(&messages[..done_count]);
+                    return if inbox_run_len > 0 {
+                        self.retry_or_abandon(request)
+                    } else {
+                        PageOutcome::RetryLater(request)
+                    };
                 }
-                Ok(queued) => {
+                Ok(queued_count) => {
                     request.record_progress();
-                    done += queued;
+                    done_count += queued_count;
                 }
                 Err(SessionClosed) => {
-                    request.advance_past(&messages[..done]);
+                    request.advance_past(&messages[..done_count]);
                     return self.pause_or_finish(request);
                 }
             }
         }
 
-        if delayed.is_some() {
+        if first_delayed_index.is_some() {
             request.advance_past(&messages);
             return PageOutcome::RetryLater(request);
         }
@@ -355,17 +367,21 @@ impl Retained {
         let was_delayed = std::mem::take(&mut request.is_delayed);
 
         let session = &request.connection.session;
-        let mut recent = BTreeSet::new();
+
+        // Only a recently stored message, which has an age, can have an earlier message in flight. A topic is
+        // superseded if the client already gets a live message on it.
+        let mut recent_topics = BTreeSet::new();
         for (message, age) in messages {
             if age.is_some() && !session.is_superseded(&message.topic) {
-                recent.insert(message.topic.as_str());
+                recent_topics.insert(message.topic.as_str());
             }
         }
 
-        if recent.is_empty() {
+        if recent_topics.is_empty() {
             return None;
         }
 
+        // Stop waiting for earlier messages after the timeout.
         if request.first_delayed_at.is_some_and(|at| at.elapsed() >= PREDECESSOR_TIMEOUT) {
             if was_delayed {
                 OrderWait::RetainedPredecessors.record_timeout();
@@ -373,9 +389,9 @@ impl Retained {
             return None;
         }
 
-        let mut delayed = Box::pin(self.in_flight.delayed(recent)).await;
-        delayed.retain(|topic| !session.is_superseded(topic));
-        let index = messages.iter().position(|(message, _)| delayed.contains(message.topic.as_str()))?;
+        let mut delayed_topics = Box::pin(self.in_flight.delayed(recent_topics)).await;
+        delayed_topics.retain(|topic| !session.is_superseded(topic));
+        let index = messages.iter().position(|(message, _)| delayed_topics.contains(message.topic.as_str()))?;
         request.first_delayed_at.get_or_insert_with(Instant::now);
         request.is_delayed = true;
         Some(index)
@@ -405,6 +421,8 @@ impl Retained {
 
         let qos = request.qos.min(message.qos);
         let now = self.lease.now();
+
+        // A QoS 0 message that exceeds the rate limit is dropped, which counts as handled.
         if !self.delivery.charge_delivery(qos) {
             return Ok(true);
         }

@@ -86,11 +86,13 @@ impl InFlight {
 
     /// Call it after a read. Returns those of `topics` on which an older message may still follow the one that was read.
     pub(super) async fn delayed<'a>(&self, mut topics: BTreeSet<&'a str>) -> BTreeSet<&'a str> {
-        let busy = self.checks.after(self.checks.latest(), self.flush_cluster(false)).await;
-        topics.retain(|topic| busy.contains(topic));
+        // First ask all nodes, without waiting, which topics have a replaced message in flight.
+        let busy_topics = self.checks.after(self.checks.latest(), self.flush_cluster(false)).await;
+        topics.retain(|topic| busy_topics.contains(topic));
 
-        // Only the readers of a busy topic wait.
-        if !topics.is_empty() && busy.0.is_some() {
+        // If one of `topics` is busy and all nodes have replied, ask again. This time each node waits briefly for its
+        // messages to be delivered.
+        if !topics.is_empty() && busy_topics.0.is_some() {
             let delayed = self.waits.after(self.waits.latest(), self.flush_cluster(true)).await;
             topics.retain(|topic| delayed.contains(topic));
         }
@@ -130,10 +132,10 @@ impl InFlight {
     }
 
     /// Returns the topics of the messages that have a successor by now, and are not delivered during the wait.
-    async fn flush_local(&self, waits: bool) -> Topics {
+    async fn flush_local(&self, should_wait: bool) -> Topics {
         let replaced = self.replaced();
         let is_in_flight = |key: &Key| self.messages.lock().contains(key);
-        let delivered = async {
+        let wait_until_delivered = async {
             for key in &replaced {
                 loop {
                     let removed = self.removed.notified();
@@ -145,13 +147,14 @@ impl InFlight {
             }
         };
 
-        if waits {
-            let _ = timeout(LIVE_DELIVERY_WINDOW, delivered).await;
+        if should_wait {
+            let _ = timeout(LIVE_DELIVERY_WINDOW, wait_until_delivered).await;
         }
 
         replaced.iter().filter(|key| is_in_flight(key)).map(|(topic, _)| topic.clone()).collect()
     }
 
+    /// Returns the messages in flight for which a later message on the same topic is also in flight.
     fn replaced(&self) -> Vec<Key> {
         let messages = self.messages.lock();
         let pairs = messages.iter().zip(messages.iter().skip(1));

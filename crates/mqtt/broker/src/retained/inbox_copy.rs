@@ -21,19 +21,23 @@ impl RetainedRequest {
     ) -> Result<usize, SessionClosed> {
         let session = self.connection.session.clone();
         let link = session.inbox.as_ref().ok_or(SessionClosed)?;
+
+        // The group's proposal queue is full. The caller retries later.
         if link.group.log.wait_for_capacity(link.group.id).is_some() {
             return Ok(0);
         }
 
+        // Collect messages up to the first one that cannot be copied now. A message that a live one has superseded is
+        // skipped if it comes first, and otherwise ends the batch.
         let mut messages = Vec::new();
-        for (message, kept_ago) in read.iter().take(COPY_BATCH) {
-            let is_overtaken = session.is_superseded(&message.topic);
-            if is_overtaken && messages.is_empty() {
+        for (message, age) in read.iter().take(COPY_BATCH) {
+            let is_superseded = session.is_superseded(&message.topic);
+            if is_superseded && messages.is_empty() {
                 return Ok(1);
             }
 
-            if is_overtaken
-                || kept_ago.is_some_and(|ago| self.should_await_live(ago))
+            if is_superseded
+                || age.is_some_and(|age| self.should_await_live(age))
                 || !session.begin_copy(&message.topic)
             {
                 break;
@@ -57,6 +61,7 @@ impl RetainedRequest {
             _ => Err(SessionClosed),
         };
 
+        // End the batch, and undo `begin_copy` for the messages that were not copied.
         session.end_copies(batch.iter().skip(copied.unwrap_or(0)).map(|(message, _)| message.topic.as_str()));
         copied
     }

@@ -161,14 +161,17 @@ impl Retained {
     /// Returns false if a new subscription would find no stored message. The caller sets the timeout.
     pub(crate) async fn may_match(&self, filter: &str) -> bool {
         let Some(store) = self.store.as_ref() else { return false };
-        if let Some(outdated) = self.peer_flush.prepare(filter) {
-            self.peer_flush.wait(outdated).await;
+
+        // Other nodes may have delivered matching retained messages that are not stored yet. Wait for those first.
+        if let Some(outdated_round) = self.peer_flush.prepare(filter) {
+            self.peer_flush.wait(outdated_round).await;
         }
 
         let _permit = self.read_permits.acquire().await;
         let mut candidates = Candidates::NotProbed;
         let mut position = RetainedPosition::default();
         while candidates.seek(&**store, filter, &mut position).await {
+            // If the read fails, assume that there is a match.
             let Ok(page) = store.matching(filter, position).await else { return true };
             match page.next {
                 Some(next) if page.messages.is_empty() => position = next,
@@ -186,6 +189,8 @@ impl Retained {
         subscription_id: Option<NonZeroU32>,
         mut filters: Vec<RequestedSubscription>,
     ) {
+        // The login's rules have rewritten the filters of the SUBSCRIBE, so apply them here too. Keep the non-shared
+        // filters that were granted.
         if let Some(modifiers) = Modifiers::of(&connection.account, &connection.client_id, connection.source) {
             filters = filters.iter().flat_map(|subscription| modifiers.rewrite_subscription(subscription)).collect();
             filters.retain(|subscription| {
@@ -209,7 +214,8 @@ impl Retained {
         let condition = self.subscriptions.condition_of(&connection.session, &filter);
         self.system_topics.send_matching(connection, &filter, condition.as_ref(), subscription_id);
 
-        // For an inbox, the SUBSCRIBE has already begun the copy, unless it found that no stored message matches.
+        // At QoS 1 and 2, retained messages are copied into a persistent session's inbox. The SUBSCRIBE has listed the
+        // filter in `retained_copies`, unless it found that no stored message matches.
         let may_have_match = match &connection.session.inbox {
             Some(link) if qos > QoS::AtMostOnce => link.retained_copies.lock().contains_key(&filter),
             _ => true,

@@ -120,10 +120,10 @@ impl PeerFlush {
     /// which must have started after the round `outdated`.
     pub(super) async fn wait(&self, outdated: u64) {
         let Some(links) = self.peers.links.as_deref() else { return };
-        let request = async {
+        let flush_round = async {
             let snapshot = self.unconfirmed.lock().clone();
-            let limit = if snapshot.is_overdue { PEER_REQUEST_TIMEOUT } else { FLUSH_TIMEOUT };
-            let is_overdue = timeout(limit, self.flush(links, &snapshot)).await.is_err();
+            let flush_timeout = if snapshot.is_overdue { PEER_REQUEST_TIMEOUT } else { FLUSH_TIMEOUT };
+            let is_overdue = timeout(flush_timeout, self.flush(links, &snapshot)).await.is_err();
             if is_overdue {
                 OrderWait::RetainedFlush.record_timeout();
             }
@@ -139,40 +139,41 @@ impl PeerFlush {
                 tracing::warn!("recent retained messages are still not committed; new subscriptions may miss them");
             }
         };
-        self.rounds.after(outdated, request).await;
+        self.rounds.after(outdated, flush_round).await;
     }
 
     /// Each partition's leader must confirm its wills. The other replicas must reply or be fenced, because a previous
     /// leader may still be committing some. This node's own queues need no flush: a read waits for them.
     async fn flush(&self, links: &dyn SessionLinks, unconfirmed: &Unconfirmed) {
         let Unconfirmed { wills, stalls, .. } = unconfirmed;
-        let replicas =
+        let replicas_of_wills =
             |wills: &Positions| Vec::from_iter(wills.keys().flat_map(|partition| self.store.replicas_of(*partition)));
-        let mut nodes: BTreeSet<NodeId> = replicas(wills).into_iter().chain(stalls.keys().copied()).collect();
+        let mut nodes_to_ask: BTreeSet<NodeId> =
+            replicas_of_wills(wills).into_iter().chain(stalls.keys().copied()).collect();
         let mut wills = wills.clone();
         loop {
             let request = PeerRequest::FlushRetained(wills.clone());
-            let live = Vec::from_iter(links.live_peers().into_iter().filter(|node| nodes.contains(node)));
-            let calls = Vec::from_iter(live.iter().map(|node| call_peer(links, *node, &request, PEER_REQUEST_TIMEOUT)));
+            let live_nodes = Vec::from_iter(links.live_peers().into_iter().filter(|node| nodes_to_ask.contains(node)));
+            let calls =
+                Vec::from_iter(live_nodes.iter().map(|node| call_peer(links, *node, &request, PEER_REQUEST_TIMEOUT)));
             let replies = join_all(calls).await;
 
             // The next attempt goes to the nodes that did not confirm, and to the replicas of the remaining wills.
-            nodes.clear();
-
-            for (node, reply) in live.into_iter().zip(replies) {
+            nodes_to_ask.clear();
+            for (node, reply) in live_nodes.into_iter().zip(replies) {
                 match reply {
-                    PeerCallResult::Replied(PeerReply::RetainedFlushed(led)) => {
-                        wills.retain(|partition, _| !led.contains(partition))
+                    PeerCallResult::Replied(PeerReply::RetainedFlushed(confirmed_partitions)) => {
+                        wills.retain(|partition, _| !confirmed_partitions.contains(partition))
                     }
                     PeerCallResult::Refused => {}
-                    PeerCallResult::Replied(_) | PeerCallResult::NoReply => nodes.extend([node]),
+                    PeerCallResult::Replied(_) | PeerCallResult::NoReply => nodes_to_ask.extend([node]),
                 }
             }
 
             wills.retain(|partition, _| !self.queued_wills.is_complete(*partition));
-            nodes.extend(replicas(&wills));
+            nodes_to_ask.extend(replicas_of_wills(&wills));
 
-            if nodes.is_empty() {
+            if nodes_to_ask.is_empty() {
                 return;
             }
 

@@ -18,21 +18,27 @@ impl Sessions {
         }
     }
 
-    /// Ends the session on this node and detaches it from its inbox; if `ends` is set, also deletes the inbox. The
-    /// returned future resolves when the detach proposal completes, and may be dropped. Returns `None` if the session
-    /// has no inbox or has already ended.
-    pub(crate) fn detach_from_inbox(&self, session: &Arc<ClientSession>, ends: bool) -> Option<BoxFuture<'static, ()>> {
+    /// Ends the session on this node and detaches it from its inbox. If `delete_inbox` is set, also deletes the inbox.
+    /// The returned future resolves when the detach proposal completes, and may be dropped. Returns `None` if the
+    /// session has no inbox or has already ended.
+    pub(crate) fn detach_from_inbox(
+        &self,
+        session: &Arc<ClientSession>,
+        delete_inbox: bool,
+    ) -> Option<BoxFuture<'static, ()>> {
         let link = session.inbox.as_ref()?;
-        let detach = session.close_inbox(ends)?;
+        let detach = session.close_inbox(delete_inbox)?;
         self.inboxes.groups.get(&link.group.id)?.sessions.lock().remove(&link.attachment);
 
-        let ends = matches!(detach, Operation::Detach { expiry_s: 0, .. });
-        let accepting = link.qos_2_proposed.lock().clone().filter(|accepting| !accepting.is_cancelled());
-        let detached = match accepting {
+        let ends_session = matches!(detach, Operation::Detach { expiry_s: 0, .. });
+
+        // The token is cancelled once the client's pending QoS 2 messages are proposed.
+        let qos_2_token = link.qos_2_proposed.lock().clone().filter(|qos_2_token| !qos_2_token.is_cancelled());
+        let pending_detach = match qos_2_token {
             None => link.propose(detach).map(drop).boxed(),
             // Delay the detach until pending QoS 2 messages are proposed. Some subscribers already have them, so the
             // inbox must record them before the client can resend them.
-            Some(accepting) => {
+            Some(qos_2_token) => {
                 let detaching = self.detaching.clone();
                 let session = session.clone();
                 let proposed = CancellationToken::new();
@@ -41,25 +47,25 @@ impl Sessions {
                 // The guard cancels the token even if this task is dropped when the listener's thread stops, so the
                 // client's next CONNECT never waits forever.
                 let proposed = proposed.drop_guard();
-                let later = self.session_tasks.spawn(async move {
-                    accepting.cancelled().await;
-                    let detached = session.inbox.as_ref().map(|link| link.propose(detach));
+                let task = self.session_tasks.spawn(async move {
+                    qos_2_token.cancelled().await;
+                    let pending_detach = session.inbox.as_ref().map(|link| link.propose(detach));
                     detaching.lock().remove(&session.client_id);
                     drop(proposed);
-                    OptionFuture::from(detached).await
+                    OptionFuture::from(pending_detach).await
                 });
 
-                later.map(drop).boxed()
+                task.map(drop).boxed()
             }
         };
 
-        let subscriptions = self.unregister(session);
+        let subscription_count = self.unregister(session);
         self.limits.update_subscription_gauge();
-        if ends {
-            self.session_events.report_session_end(session, subscriptions);
+        if ends_session {
+            self.session_events.report_session_end(session, subscription_count);
         }
 
-        Some(detached)
+        Some(pending_detach)
     }
 
     /// Closes the session and its connection after a newer connection has attached to the inbox, or the inbox was

@@ -78,7 +78,7 @@ impl Sessions {
         &self,
         request: SessionRequest,
         resume: Option<Arc<ClientSession>>,
-        connection: u64,
+        connection_number: u64,
         epoch: Epoch,
     ) -> (Arc<ClientSession>, bool) {
         let now = self.lease.now();
@@ -86,32 +86,32 @@ impl Sessions {
         let params = AttachParams { inflight_limit, ..request.attach_params };
 
         if let Some(session) = resume
-            && self.resume(&session, params, connection, epoch)
+            && self.resume(&session, params, connection_number, epoch)
         {
             session.set_identity(request.identity);
             return (session, true);
         }
 
-        let number = self.registry.next_number();
-        let session = Arc::new(ClientSession::new(number, request.client_id, request.username));
-        session.attach(connection, epoch, params, now);
+        let session_number = self.registry.next_number();
+        let session = Arc::new(ClientSession::new(session_number, request.client_id, request.username));
+        session.attach(connection_number, epoch, params, now);
         session.set_identity(request.identity);
 
-        if let Some(earlier) = self.registry.put_session(&session) {
-            self.end(&earlier);
+        if let Some(replaced) = self.registry.put_session(&session) {
+            self.end(&replaced);
         }
         (session, false)
     }
 
     /// Attaches a connection to an existing session. Returns false if the session has ended.
-    fn resume(&self, session: &Arc<ClientSession>, params: AttachParams, connection: u64, epoch: Epoch) -> bool {
-        if !session.attach(connection, epoch, params, self.lease.now()) {
+    fn resume(&self, session: &Arc<ClientSession>, params: AttachParams, connection_number: u64, epoch: Epoch) -> bool {
+        if !session.attach(connection_number, epoch, params, self.lease.now()) {
             return false;
         }
 
-        let other = self.registry.put_session(session).filter(|other| other.number != session.number);
-        if let Some(other) = other {
-            self.end(&other);
+        let replaced = self.registry.put_session(session).filter(|replaced| replaced.number != session.number);
+        if let Some(replaced) = replaced {
+            self.end(&replaced);
         }
         self.subscriptions.announce_online_change(session);
         true
@@ -121,7 +121,8 @@ impl Sessions {
     pub(crate) fn detach_connection(&self, connection: &Connection) {
         let session = &connection.session;
         if session.has_inbox() {
-            drop(self.detach_from_inbox(session, false));
+            let delete_inbox = false;
+            drop(self.detach_from_inbox(session, delete_inbox));
         } else if session.detach(connection.number) {
             self.end(session);
         }
@@ -130,16 +131,19 @@ impl Sessions {
     /// Ends a session, removes its subscriptions and passes its pending shared subscription messages to other members.
     pub(crate) fn end(&self, session: &Arc<ClientSession>) {
         if session.has_inbox() {
-            return drop(self.detach_from_inbox(session, true));
+            let delete_inbox = true;
+            return drop(self.detach_from_inbox(session, delete_inbox));
         }
 
+        // The orphans are the queued messages of shared subscriptions, which other members can still receive. All other
+        // queued messages are lost.
         let loss = session.loss_from_memory(LossReason::SessionDeleted);
-        let queued = session.outstanding().messages;
+        let queued_count = session.outstanding().messages;
         let orphans = session.end();
-        self.metrics.record_loss(loss, queued.saturating_sub(orphans.len()));
+        self.metrics.record_loss(loss, queued_count.saturating_sub(orphans.len()));
 
-        let subscriptions = self.unregister(session);
-        self.session_events.report_session_end(session, subscriptions);
+        let subscription_count = self.unregister(session);
+        self.session_events.report_session_end(session, subscription_count);
         self.limits.update_subscription_gauge();
         self.shared.redeliver_orphans(orphans);
     }
@@ -160,8 +164,13 @@ impl Sessions {
 
     /// Removes a subscription from the table and the inbox, and queues its event. Returns false if the table did not
     /// contain it.
-    pub(crate) fn unsubscribe(&self, connection: &Connection, filter: &str, user: &[(String, String)]) -> bool {
-        let removed = self.remove_from_table(connection, filter, user);
+    pub(crate) fn unsubscribe(
+        &self,
+        connection: &Connection,
+        filter: &str,
+        user_properties: &[(String, String)],
+    ) -> bool {
+        let removed = self.remove_from_table(connection, filter, user_properties);
         if let Some(link) = &connection.session.inbox {
             drop(link.propose(Operation::Unsubscribe(link.attachment, vec![filter.to_owned()])));
         }
@@ -172,7 +181,7 @@ impl Sessions {
         &self,
         connection: &Connection,
         filter: &str,
-        user: &[(String, String)],
+        user_properties: &[(String, String)],
     ) -> Option<GrantedSubscription> {
         let granted = self.subscriptions.remove(connection, filter)?;
         self.session_events.report_subscription_change(
@@ -180,7 +189,7 @@ impl Sessions {
             SubscriptionChange::Unsubscribed,
             filter,
             granted,
-            user,
+            user_properties,
         );
 
         Some(granted)

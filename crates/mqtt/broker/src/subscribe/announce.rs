@@ -31,7 +31,7 @@ pub enum SubscribeProgress {
 pub struct PendingSubscribeResults(pub(super) Pin<Box<dyn Future<Output = Vec<SubscribeResult>> + Send>>);
 
 impl SubscribeProgress {
-    /// Drops `routes` when the results are available.
+    /// Keeps `routes` alive until the results are available, because dropping it marks the end of the SUBSCRIBE.
     pub(super) fn holding(self, routes: Option<PendingRoutes>) -> Self {
         match (self, routes) {
             (SubscribeProgress::Later(results), Some(routes)) => {
@@ -60,28 +60,31 @@ impl SubscribeHandler {
         connection: &Arc<Connection>,
         requests: &[SubscribeRequest],
         results: Vec<SubscribeResult>,
-        written: Option<RoutePropagation>,
+        inbox_write: Option<RoutePropagation>,
     ) -> SubscribeProgress {
         let is_granted = |result: &SubscribeResult| matches!(result, SubscribeResult::Granted { .. });
         if !results.iter().any(is_granted) {
             return SubscribeProgress::Now(results);
         }
 
-        // A route spreads from this node, from the session's inbox group (`written`), or from both.
-        let granted = requests
+        // The other nodes learn a route from this node (`announcement`), from the session's inbox group
+        // (`inbox_write`), or from both. Each is an optional future that yields true once all nodes know the route.
+        let granted_filters = requests
             .iter()
             .zip(&results)
             .filter(|(_, result)| is_granted(result))
             .map(|(request, _)| request.subscription.filter.as_str());
-        let announced = self.subscriptions.announce_filters(&connection.session, granted);
-        let Some(propagated) = both(written, announced) else { return SubscribeProgress::Now(results) };
+        let announcement = self.subscriptions.announce_filters(&connection.session, granted_filters);
+        let Some(propagation) = both(inbox_write, announcement) else { return SubscribeProgress::Now(results) };
 
         let this = self.clone();
         let connection = connection.clone();
         let filters: Vec<String> = requests.iter().map(|request| request.subscription.filter.clone()).collect();
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
-            match this.inboxes.limit_change(propagated).await {
+            // `limit_change` adds the timeout for subscription changes.
+            match this.inboxes.limit_change(propagation).await {
                 Ok(true) => results,
+                // A node is unreachable, or the wait has timed out.
                 Ok(false) | Err(_) => this.roll_back(&connection, &filters, results),
             }
         })))

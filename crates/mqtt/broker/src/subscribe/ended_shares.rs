@@ -2,6 +2,8 @@
 //!
 //! A shared subscription ends with its last member, and its backlog is dropped. Both happen in the background, so
 //! without the wait the new member would receive that backlog.
+//!
+//! *Parked* messages are that backlog: an inbox group keeps them until a member can receive them.
 
 use crate::{
     connection::Connection, inboxes::Inboxes, order_timeouts::OrderWait, permissions::Permissions,
@@ -69,6 +71,8 @@ impl ShareCleanup {
 
     async fn clean_up(&self, username: &str, filter: &Arc<str>) {
         let Some(log) = self.inboxes.log().map(Arc::as_ref) else { return };
+
+        // A deleted user of the same name may have left sessions that are still members. Delete those first.
         if self.admission.last_deletion(username).is_some() {
             let purge = |group| retry(move || self.delete_members_of_deleted_users(log, group, filter));
             join_all(log.groups().into_iter().map(purge)).await;
@@ -107,15 +111,18 @@ impl ShareCleanup {
         None
     }
 
-    /// Deletes the session if its user was deleted. Returns false if both the session and its user exist.
+    /// Deletes the session if its user was deleted. Returns `Some(true)` if the session is gone, `Some(false)` if both
+    /// the session and its user exist, and `None` if a request has failed.
     async fn delete_if_user_deleted(&self, client_id: &ClientId) -> Option<bool> {
         let Some(session) = self.inboxes.find_session(client_id).await.ok()? else { return Some(true) };
         if !self.admission.belongs_to_deleted_user(&session) {
             return Some(false);
         }
+
         // Expire the session in the client's record before deleting the inbox. After a failure in between, only the
         // remaining inbox lets a retry find the session.
-        self.store.record_session_expiry(client_id, session.epoch, 0).ok()?.await.ok()?;
+        let expiry_s = 0;
+        self.store.record_session_expiry(client_id, session.epoch, expiry_s).ok()?.await.ok()?;
         self.inboxes.delete_session(client_id, session.epoch).await.ok().map(|_| true)
     }
 
@@ -128,7 +135,9 @@ impl ShareCleanup {
         if first_results.iter().all(|(_, has_parked)| !has_parked) {
             return;
         }
-        // A suspended member has no route, but the subscription has not ended.
+
+        // There are parked messages. If the subscription still has a member, it has not ended and they stay. The groups
+        // must be queried for that, because a suspended member has no route.
         let queries: Vec<_> = groups.iter().map(|group| log.query(*group, Query::HasMembers(filter.clone()))).collect();
         let responses = join_all(queries).await;
         if responses.iter().any(|response| matches!(response, Ok((_, InboxQueryResponse::HasMembers(true))))) {
@@ -136,19 +145,20 @@ impl ShareCleanup {
         }
 
         // The wait ends when the leaders have dropped the messages, or when a member has joined that will get them.
-        let dropped = retry(|| async { query_parked().await.iter().all(|(_, has_parked)| !has_parked).then_some(()) });
-        let has_member = async {
+        let wait_until_dropped =
+            retry(|| async { query_parked().await.iter().all(|(_, has_parked)| !has_parked).then_some(()) });
+        let wait_for_member = async {
             // Wait for current routes first, because older ones may still list the member that left.
             let announcer = self.subscriptions.route_announcer();
-            let routes_known = |(&group, &(index, _)): (&InboxGroup, &(LogIndex, bool))| {
+            let wait_for_routes = |(&group, &(index, _)): (&InboxGroup, &(LogIndex, bool))| {
                 OptionFuture::from(announcer.as_ref().map(|announcer| announcer.wait_for_inbox_routes(group, index)))
             };
-            join_all(groups.iter().zip(&first_results).map(routes_known)).await;
+            join_all(groups.iter().zip(&first_results).map(wait_for_routes)).await;
             retry(|| async { (!self.peers.member_destinations(filter).is_empty()).then_some(()) }).await;
         };
         tokio::select! {
-            () = dropped => {}
-            () = has_member => {}
+            () = wait_until_dropped => {}
+            () = wait_for_member => {}
         }
     }
 }

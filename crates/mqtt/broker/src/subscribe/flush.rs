@@ -37,17 +37,20 @@ impl Flusher<'_> {
     /// Waits until all nodes know this node's current routes, and the messages that they accepted earlier are committed
     /// in the inbox group `group`.
     pub(super) async fn flush_inbox(&self, group: InboxGroup) {
-        while let Some(known) = self.subscriptions.announce()
-            && !known.await
+        // Repeat the announcement until every node has received it.
+        while let Some(announcement) = self.subscriptions.announce()
+            && !announcement.await
         {
             sleep(RETRY_DELAY).await;
         }
 
+        // Wait for the inbox writes that this node and the other nodes have started.
         tokio::join!(self.inboxes.flush_writes(), self.flush_peers(|_| PeerRequest::FlushInboxWrites));
         let Some(log) = self.inboxes.log() else {
             return;
         };
 
+        // A QoS 2 message may be stored in another inbox group first, which then relays it to `group`.
         let log = log.as_ref();
         join_all(log.groups().into_iter().map(|source| flush_relay(log, source, group))).await;
     }
@@ -61,7 +64,7 @@ impl Flusher<'_> {
     }
 
     async fn flush_peer(&self, links: &dyn SessionLinks, node: NodeId, request: &PeerRequest) {
-        let confirmed = async {
+        let wait_for_confirmation = async {
             let mut request_timeout = FIRST_REQUEST_TIMEOUT;
             loop {
                 match call_peer(links, node, request, request_timeout).await {
@@ -72,15 +75,15 @@ impl Flusher<'_> {
             }
         };
 
-        let fenced = async {
+        let wait_until_not_live = async {
             while links.live_peers().contains(&node) {
                 sleep(RETRY_DELAY).await;
             }
         };
 
         tokio::select! {
-            () = confirmed => {}
-            () = fenced => {}
+            () = wait_for_confirmation => {}
+            () = wait_until_not_live => {}
         }
     }
 }
@@ -88,15 +91,18 @@ impl Flusher<'_> {
 /// Waits until the inbox group `target` has copied the QoS 2 messages that the inbox group `source` currently holds for
 /// it.
 async fn flush_relay(log: &dyn InboxLog, source: InboxGroup, target: InboxGroup) -> Option<()> {
-    let mut numbers = unrelayed(log, source, target).await?;
-    while !numbers.is_empty() {
+    let mut remaining = unrelayed(log, source, target).await?;
+    while !remaining.is_empty() {
         sleep(RELAY_POLL_INTERVAL).await;
-        // A queue that no longer exists has the range 0..0.
-        numbers.start = unrelayed(log, source, target).await.filter(|rest| !rest.is_empty())?.start;
+        // Only the start of the range advances, so messages that were added later are not awaited. An empty range ends
+        // the wait; a queue that no longer exists also has one.
+        remaining.start = unrelayed(log, source, target).await.filter(|rest| !rest.is_empty())?.start;
     }
     Some(())
 }
 
+/// Returns the numbers of the messages that `source` has not relayed to `target` yet. Retries while `source` is
+/// unavailable, and returns `None` if this node is not serving.
 async fn unrelayed(log: &dyn InboxLog, source: InboxGroup, target: InboxGroup) -> Option<Range<u64>> {
     loop {
         match log.query(source, Query::NumberRanges(vec![Reader::Group(target)])).await {

@@ -21,8 +21,9 @@ use tokio::time::timeout;
 const REPEAT_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl SubscribeHandler {
-    /// If the requests repeat subscriptions of a resumed session, returns a future that yields true if a commit would
-    /// decide nothing: the inbox has them, every node knows their routes, and no retained message has to be copied.
+    /// Clients often repeat their subscriptions after they resume a session. If all requests are such repeats, this
+    /// returns a future that yields true if the write to the inbox can be skipped: the inbox has the subscriptions,
+    /// every node knows their routes, and no retained message has to be copied.
     pub(super) fn prepare_repeat_check(
         self: &Arc<Self>,
         connection: &Connection,
@@ -36,7 +37,7 @@ impl SubscribeHandler {
 
         // Every request must be identical to a subscription of the session.
         let mut repeated = Vec::new();
-        let mut copied_filters = Vec::new();
+        let mut filters_wanting_retained = Vec::new();
         for request in requests {
             let subscription = &request.subscription;
             if request.refusal.is_some() || !self.subscriptions.has_identical(session, subscription) {
@@ -44,8 +45,10 @@ impl SubscribeHandler {
             }
 
             repeated.push(Subscription::new(subscription, None));
+
+            // Remember the filters whose retained messages would have to be copied into the inbox.
             if copies_retained(request, &SubscribeResult::Granted { qos: subscription.qos, is_new: false }) {
-                copied_filters.push(subscription.filter.clone());
+                filters_wanting_retained.push(subscription.filter.clone());
             }
         }
 
@@ -55,18 +58,19 @@ impl SubscribeHandler {
 
         session.pause_reading();
         let filters = requests.iter().map(|request| request.subscription.filter.as_str());
-        let announced = OptionFuture::from(self.subscriptions.announce_filters(session, filters));
+        let announcement = OptionFuture::from(self.subscriptions.announce_filters(session, filters));
         let this = self.clone();
         let session = session.clone();
 
         let check = async move {
             let Some(link) = session.inbox.as_deref() else { return false };
+
             // Confirm the routes before the store is read. A message that is retained after the read then arrives live.
-            if !this.inboxes.confirm_subscribed(link, repeated).await || announced.await == Some(false) {
+            if !this.inboxes.confirm_subscribed(link, repeated).await || announcement.await == Some(false) {
                 return false;
             }
 
-            for filter in copied_filters {
+            for filter in filters_wanting_retained {
                 if this.retained.may_match(&filter).await {
                     return false;
                 }
@@ -77,15 +81,18 @@ impl SubscribeHandler {
         Some(Box::pin(async move { timeout(REPEAT_CHECK_TIMEOUT, check).await.unwrap_or(false) }))
     }
 
-    /// If a request replaces a condition, returns a future that yields true once no message that was routed under an
-    /// even earlier condition is in flight. The inbox remembers only one replaced condition, and would drop it.
+    /// Returns a future if a request replaces the condition of a subscription.
+    ///
+    /// The inbox remembers only the current condition and the one before it. After this change it would drop a message
+    /// in flight that was routed under an older one. The future yields true once no such message is in flight, and
+    /// false on timeout.
     pub(super) fn prepare_condition_change(
         self: &Arc<Self>,
         connection: &Connection,
         requests: &[SubscribeRequest],
     ) -> Option<BoxFuture<'static, bool>> {
         let link = connection.session.inbox.as_ref()?;
-        let is_change = |SubscribeRequest { subscription, refusal, .. }: &SubscribeRequest| {
+        let changes_condition = |SubscribeRequest { subscription, refusal, .. }: &SubscribeRequest| {
             if refusal.is_some() || subscription.condition.is_none() {
                 return false;
             }
@@ -93,18 +100,18 @@ impl SubscribeHandler {
             current.is_some_and(|current| replaces_condition(subscription, &current.text))
         };
 
-        if !requests.iter().any(is_change) {
+        if !requests.iter().any(changes_condition) {
             return None;
         }
 
         // The previous change has not reached every node if its SUBSCRIBE failed or its connection closed. An empty
         // write waits until all nodes know the group's current routes.
-        let routes_known = self.inboxes.subscribe(link, Vec::new());
+        let route_propagation = self.inboxes.subscribe(link, Vec::new());
         let this = self.clone();
         let group = link.group.id;
         Some(Box::pin(async move {
-            matches!(this.inboxes.limit_change(routes_known).await, Ok(true))
-                && this.inboxes.limit_change(this.flusher().flush_inbox(group)).await.is_ok()
+            let are_routes_known = matches!(this.inboxes.limit_change(route_propagation).await, Ok(true));
+            are_routes_known && this.inboxes.limit_change(this.flusher().flush_inbox(group)).await.is_ok()
         }))
     }
 
@@ -120,7 +127,8 @@ impl SubscribeHandler {
     ) -> Option<RoutePropagation> {
         let link = connection.session.inbox.as_ref()?;
         let changes_path = paths.into_inbox || paths.out_of_inbox;
-        // An operator or a policy may have changed the subscriptions during the check.
+        // A repeated SUBSCRIBE needs no write, unless an operator or a policy has changed the subscriptions while the
+        // repeat check ran.
         let has_changed = changes_path
             || link.has_changed_subscriptions.load(Ordering::SeqCst)
             || results.iter().any(|result| matches!(result, SubscribeResult::Granted { is_new: true, .. }));
@@ -145,11 +153,16 @@ impl SubscribeHandler {
             return None;
         }
 
+        // Do not read from the inbox while messages are held back for the SUBACK.
         connection.session.pause_reading();
         if changes_path {
             return Some(self.subscribe_with_path_change(connection.clone(), granted, paths));
         }
-        Some(self.subscriptions.with_suspensions(&connection.session, granted, |all| self.inboxes.subscribe(link, all)))
+
+        let inbox_write = self
+            .subscriptions
+            .with_suspensions(&connection.session, granted, |marked| self.inboxes.subscribe(link, marked));
+        Some(inbox_write)
     }
 }
 

@@ -7,6 +7,10 @@
 //! 5. Return the results once every other node knows the new routes (`announce.rs`).
 //!
 //! The retained messages follow the SUBACK (`retained/delivery.rs`).
+//!
+//! A *route* tells the other nodes which messages to forward to this node or to an inbox group. A *condition* is the
+//! `$where` expression that a message must satisfy in addition to the topic filter. Each wait is wrapped in
+//! `Inboxes::limit_change`, which is the timeout for one phase of a subscription change.
 
 pub(crate) mod announce;
 pub(crate) mod ended_shares;
@@ -168,19 +172,19 @@ impl SubscribeHandler {
 
         // A modifier may replace one filter with several. The SUBACK still needs one result for each original filter.
         let mut rewritten = Vec::new();
-        let mut counts = Vec::new();
+        let mut replacement_counts = Vec::new();
         for (requested, refused) in filters {
             let replacements = modifiers.rewrite_subscription(requested);
-            counts.push(replacements.len());
+            replacement_counts.push(replacements.len());
             rewritten.extend(replacements.into_iter().map(|replacement| (replacement, *refused)));
         }
 
         let requests = SubscribeRequest::from_packet(subscription_id, user_properties, &rewritten);
         match self.subscribe_admitted(connection, user_properties, requests) {
-            SubscribeProgress::Now(results) => SubscribeProgress::Now(merge_results(results, &counts)),
+            SubscribeProgress::Now(results) => SubscribeProgress::Now(merge_results(results, &replacement_counts)),
             SubscribeProgress::Later(results) => {
                 SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
-                    merge_results(results.await, &counts)
+                    merge_results(results.await, &replacement_counts)
                 })))
             }
         }
@@ -208,7 +212,8 @@ impl SubscribeHandler {
         self.admission.admit(RateLimitedPacket::Subscribes).is_ok()
     }
 
-    /// Like [`Self::subscribe`], from step 2 on.
+    /// Runs steps 2 to 5 for a SUBSCRIBE that has passed the rate limit. It first collects the five kinds of wait that
+    /// may have to precede the subscriptions. If there is none, it adds the subscriptions at once.
     pub(super) fn subscribe_admitted(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
@@ -216,6 +221,8 @@ impl SubscribeHandler {
         mut requests: Vec<SubscribeRequest>,
     ) -> SubscribeProgress {
         self.limits.record_demand(CapacityLimit::Subscriptions, requests.len());
+
+        // Refuse the requests whose condition does not parse.
         for request in &mut requests {
             if request.refusal.is_none()
                 && let Some(condition) = &request.subscription.condition
@@ -224,65 +231,77 @@ impl SubscribeHandler {
             }
         }
 
-        // A shared subscription may have ended earlier. Its leftovers are removed before a new member joins.
-        let joined_shares = self.shares_to_join(connection, &requests);
+        // Wait 1: A shared subscription that the session joins may have ended earlier. Its leftovers must be removed
+        // before it gets a new member.
+        let joining_shares = self.shares_to_join(connection, &requests);
 
-        // Replacing a condition, or switching between the inbox and direct delivery, affects messages in flight.
+        // Wait 2: Replacing a condition, or switching between the inbox and direct delivery, affects messages in
+        // flight. Each future in `flushes` waits for those messages.
         let changes =
             requests.iter().map(|request| (request.subscription.filter.as_str(), Some(&request.subscription)));
         let path_change = self.prepare_path_change(&connection.session, changes);
         let condition_change = self.prepare_condition_change(connection, &requests);
         let flushes: Vec<_> = condition_change.into_iter().chain(path_change).collect();
 
-        // A new route must not receive a will that its client has already replaced with a newer message.
+        // Wait 3: A new route must not receive a will that its client has already replaced with a newer message. This
+        // node and the inbox group may first have to catch up with the wills that are due.
         let inbox_group = connection.session.inbox.as_ref().map(|link| link.group.id);
         let candidates =
             requests.iter().filter(|request| request.refusal.is_none()).map(|request| &request.subscription);
         let is_allowed = |subscription: &Subscription| self.refusal_code(connection, subscription).is_none();
-        let mut routes = self.new_routes.begin(&connection.client_id, inbox_group, candidates, is_allowed);
+        let mut pending_routes = self.new_routes.begin(&connection.client_id, inbox_group, candidates, is_allowed);
 
-        // If the client's own earlier message is not routed yet, it would arrive live. The client must get it from the
-        // store, with the retain flag.
-        let own_messages = self.unrouted.pending(Some(&connection.client_id));
-        let must_wait = own_messages.is_some() || routes.as_ref().is_some_and(PendingRoutes::must_catch_up);
+        // Wait 4: The client's own earlier messages must be routed first. Otherwise a retained one would reach the new
+        // subscription as a live message, instead of from the store with the retain flag.
+        let own_message_routing = self.unrouted.pending(Some(&connection.client_id));
+        let must_catch_up_or_route =
+            own_message_routing.is_some() || pending_routes.as_ref().is_some_and(PendingRoutes::must_catch_up);
 
-        // A resumed session that only repeats its subscriptions may need no commit.
+        // Wait 5: If a resumed session only repeats its subscriptions, this check finds out whether the write to the
+        // inbox can be skipped.
         let repeat_check = self.prepare_repeat_check(connection, &requests);
 
-        if joined_shares.is_empty() && flushes.is_empty() && !must_wait && repeat_check.is_none() {
-            return self.add_subscriptions(connection, user_properties, &requests, false).holding(routes);
+        let has_nothing_to_wait_for =
+            joining_shares.is_empty() && flushes.is_empty() && !must_catch_up_or_route && repeat_check.is_none();
+        if has_nothing_to_wait_for {
+            let is_repeat = false;
+            return self.add_subscriptions(connection, user_properties, &requests, is_repeat).holding(pending_routes);
         }
 
         let this = self.clone();
         let connection = connection.clone();
         let user_properties = user_properties.to_vec();
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
-            if !joined_shares.is_empty() {
-                this.share_cleanup.wait_until_done(&connection, &joined_shares).await;
+            if !joining_shares.is_empty() {
+                this.share_cleanup.wait_until_done(&connection, &joining_shares).await;
             }
 
-            if let Some(routed) = own_messages
-                && this.inboxes.limit_change(routed).await.is_err()
+            // A timeout of this wait is only counted. A failure of the next two refuses the SUBSCRIBE.
+            if let Some(routing) = own_message_routing
+                && this.inboxes.limit_change(routing).await.is_err()
             {
                 OrderWait::PublishBeforeSubscribe.record_timeout();
             }
 
-            if let Some(routes) = &mut routes
-                && let Err(cause) = routes.catch_up().await
+            if let Some(pending_routes) = &mut pending_routes
+                && let Err(cause) = pending_routes.catch_up().await
             {
                 tracing::warn!("refused a SUBSCRIBE because {cause}");
                 return vec![SubscribeResult::Refused(ReasonCode::UnspecifiedError); requests.len()];
             }
 
-            for flushed in flushes {
-                if !flushed.await {
+            for flush in flushes {
+                if !flush.await {
                     tracing::warn!("refused a SUBSCRIBE because not every node confirmed its messages in flight");
                     return vec![SubscribeResult::Refused(ReasonCode::UnspecifiedError); requests.len()];
                 }
             }
 
             let is_repeat = OptionFuture::from(repeat_check).await == Some(true);
-            this.add_subscriptions(&connection, &user_properties, &requests, is_repeat).holding(routes).results().await
+            this.add_subscriptions(&connection, &user_properties, &requests, is_repeat)
+                .holding(pending_routes)
+                .results()
+                .await
         })))
     }
 
@@ -309,7 +328,8 @@ impl SubscribeHandler {
         keys
     }
 
-    /// Runs steps 3 to 5. `is_repeat` is the result of [`Self::prepare_repeat_check`].
+    /// Runs steps 3 to 5. `is_repeat` is true if `prepare_repeat_check` has found that the inbox already has these
+    /// subscriptions.
     fn add_subscriptions(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
@@ -318,31 +338,32 @@ impl SubscribeHandler {
         is_repeat: bool,
     ) -> SubscribeProgress {
         let access_version = connection.access_version(&*self.admission);
-        let max =
+        let table_limits =
             SubscriptionLimits { per_client: self.config.client_filters, total: self.limits.local_subscriptions_max() };
-        let mut paths = PathChange::default();
+        let mut path_change = PathChange::default();
         let results: Vec<_> = requests
             .iter()
-            .map(|request| self.add_subscription(connection, user_properties, request, max, &mut paths))
+            .map(|request| self.add_subscription(connection, user_properties, request, table_limits, &mut path_change))
             .collect();
 
-        let written = self.write_subscriptions(connection, requests, &results, paths, is_repeat);
+        let inbox_write = self.write_subscriptions(connection, requests, &results, path_change, is_repeat);
 
-        // If users or policies changed during this SUBSCRIBE, the resulting permission check may have missed the new
-        // subscriptions, so check again.
+        // A change of users or policies triggers a check of all subscriptions. If that happened during this SUBSCRIBE,
+        // the check may have missed the new subscriptions, so repeat it for this connection.
         if connection.access_version(&*self.admission) != access_version {
             self.access.recheck(connection);
 
-            // That check may have removed a subscription that the write above has put back into the inbox.
+            // A check may have removed a subscription from the table while the write above puts it into the inbox.
+            // Remove such a subscription from the inbox too.
             for SubscribeRequest { subscription, .. } in requests {
-                if written.is_some() && !self.subscriptions.contains(&connection.session, &subscription.filter) {
+                if inbox_write.is_some() && !self.subscriptions.contains(&connection.session, &subscription.filter) {
                     self.sessions.unsubscribe(connection, &subscription.filter, &[]);
                 }
             }
         }
 
         self.limits.update_subscription_gauge();
-        self.respond_after_announcement(connection, requests, results, written)
+        self.respond_after_announcement(connection, requests, results, inbox_write)
     }
 
     /// Authorizes one filter and adds it to the table. Records in `paths` if that switches a delivery path.
@@ -351,17 +372,18 @@ impl SubscribeHandler {
         connection: &Arc<Connection>,
         user_properties: &[(String, String)],
         request: &SubscribeRequest,
-        max: SubscriptionLimits,
+        table_limits: SubscriptionLimits,
         paths: &mut PathChange,
     ) -> SubscribeResult {
         let subscription = &request.subscription;
         let refusal =
             request.refusal.or_else(|| self.refusal_code(connection, subscription).map(SubscribeResult::Refused));
         if let Some(refusal) = refusal {
-            // The broker may keep a denied subscription of its own as suspended, until a policy allows it.
+            // A subscription that the broker adds for the client may be kept although it is denied. It stays suspended
+            // until a policy allows it.
             if request.may_suspend
                 && refusal == SubscribeResult::Refused(ReasonCode::NotAuthorized)
-                && self.subscriptions.add_suspended(connection, subscription, max)
+                && self.subscriptions.add_suspended(connection, subscription, table_limits)
             {
                 return SubscribeResult::Granted { qos: subscription.qos, is_new: true };
             }
@@ -370,7 +392,7 @@ impl SubscribeHandler {
             return refusal;
         }
 
-        match self.subscriptions.add(connection, subscription, max) {
+        match self.subscriptions.add(connection, subscription, table_limits) {
             Ok(AddedSubscription { is_new, path }) => {
                 paths.into_inbox |= path.into_inbox;
                 paths.out_of_inbox |= path.out_of_inbox;
@@ -418,6 +440,8 @@ impl SubscribeHandler {
         filters: &[String],
         user_properties: &[(String, String)],
     ) -> Vec<UnsubscribeResult> {
+        // Becomes true if a removed subscription used the inbox, and a QoS 0 subscription may match its messages from
+        // now on. Those messages then switch to direct delivery (`path_change.rs`).
         let mut out_of_inbox = false;
         let remove = |filter: &String| match self.sessions.remove_from_table(connection, filter, user_properties) {
             Some(GrantedSubscription { qos, .. }) => {

@@ -29,7 +29,7 @@ impl SubscribeHandler {
             return Err(ControlError::NotAuthorized);
         }
 
-        let previous = session.subscriptions.iter().map(Subscription::from).find(|one| one.filter == *filter);
+        let previous = session.subscriptions.iter().map(Subscription::from).find(|stored| stored.filter == *filter);
         self.limits.record_demand(CapacityLimit::Subscriptions, 1);
 
         if previous.is_none() && self.subscriptions.count() >= self.limits.local_subscriptions_max() {
@@ -37,8 +37,12 @@ impl SubscribeHandler {
             return Err(ControlError::LimitReached);
         }
 
-        let joins = previous.as_ref().is_none_or(|previous| previous.condition != *condition);
-        if let Some(key) = share_key_of(subscription).filter(|_| joins) {
+        // The condition is part of a shared subscription's key, so with another condition the session joins another
+        // shared subscription.
+        let is_new_member = previous.as_ref().is_none_or(|previous| previous.condition != *condition);
+        if let Some(key) = share_key_of(subscription)
+            && is_new_member
+        {
             self.share_cleanup.wait_for_offline_member(&session.username, key).await;
         }
 
@@ -50,6 +54,7 @@ impl SubscribeHandler {
                 .map_err(|_| ControlError::Unavailable { may_have_happened: false })?;
         }
 
+        // Catch up with the wills that are due, so that the new route does not receive an outdated one.
         let group = log.group_of(&session.client_id);
         let mut routes = self.new_routes.begin(&session.client_id, Some(group), [subscription], |_| true);
         if let Some(routes) = &mut routes
@@ -59,20 +64,21 @@ impl SubscribeHandler {
         }
 
         // The last connection may have ended before all nodes learned that the client has an inbox.
-        let invalidated = self.store.invalidate_location(session.client_id.clone());
-        if timeout(self.inboxes.change_timeout(), invalidated).await != Ok(true) {
+        let invalidation = self.store.invalidate_location(session.client_id.clone());
+        if timeout(self.inboxes.change_timeout(), invalidation).await != Ok(true) {
             return Err(ControlError::Unavailable { may_have_happened: false });
         }
 
+        // An offset makes the next connection copy the retained messages into the inbox.
         let retained = (*qos > QoS::AtMostOnce && split_shared(filter).is_none()).then(RetainedOffset::default);
-        let step = InboxMaintenance::Subscribe(Box::new(OfflineSubscribe {
+        let maintenance = InboxMaintenance::Subscribe(Box::new(OfflineSubscribe {
             client_id: session.client_id.clone(),
             epoch: session.epoch,
             subscription: rollcall_inbox::Subscription::new(subscription, retained),
             subscriptions_max: u32::try_from(self.config.client_filters).unwrap_or(u32::MAX),
         }));
 
-        match self.inboxes.propose_maintenance(&session.client_id, step).await? {
+        match self.inboxes.propose_maintenance(&session.client_id, maintenance).await? {
             Outcome::Subscribed(index) => {
                 if let Some(routes) = self.subscriptions.route_announcer()
                     && !routes.wait_for_inbox_routes(log.group_of(&session.client_id), index).await

@@ -33,12 +33,12 @@ impl SubscribeHandler {
         connection: &Arc<Connection>,
         filters: &[String],
     ) -> Option<BoxFuture<'static, ()>> {
-        let prepared =
+        let preparation =
             self.prepare_path_change(&connection.session, filters.iter().map(|filter| (filter.as_str(), None)))?;
         let connection = connection.clone();
         Some(Box::pin(async move {
-            // MQTT 3 cannot refuse an UNSUBSCRIBE.
-            if !prepared.await {
+            // MQTT 3 cannot refuse an UNSUBSCRIBE, so a timeout closes the connection.
+            if !preparation.await {
                 close_after_timeout(&connection);
             }
         }))
@@ -58,6 +58,8 @@ impl SubscribeHandler {
             Some(QoS::AtMostOnce) => split_shared(filter).is_none() && self.subscriptions.contains(session, filter),
             _ => session.may_overlap_qos_0(filter),
         };
+
+        // Compare the remaining changes with the session's current subscriptions.
         let mut changes: Vec<_> = changes.filter(is_candidate).collect();
         let current = if changes.is_empty() { Vec::new() } else { self.subscriptions.export(session) };
         let paths = CurrentPaths::new(&current, changes.len());
@@ -73,19 +75,22 @@ impl SubscribeHandler {
         Some(Box::pin(async move {
             // During the change a message may arrive on both paths. Every node tags the matching messages with an id,
             // and the session drops the second copy.
-            let period = this.inboxes.tagging_period();
+            let tagging_period = this.inboxes.tagging_period();
             if let Some(link) = &session.inbox {
-                let latest_end = this.lease.now().plus_ms(u64::try_from(period.as_millis()).unwrap_or(u64::MAX));
-                link.duplicates.lock().start(latest_end);
+                let tagging_deadline =
+                    this.lease.now().plus_ms(u64::try_from(tagging_period.as_millis()).unwrap_or(u64::MAX));
+                link.duplicates.lock().start(tagging_deadline);
             }
 
-            this.inboxes.tagger.start(&filters, period);
-            let tagged = async {
+            this.inboxes.tagger.start(&filters, tagging_period);
+
+            // Have the other nodes start tagging, and then wait for the messages that they sent without an id.
+            let flush_untagged = async {
                 this.flusher().flush_peers(|to| PeerRequest::TagMessages { filters, to }).await;
                 this.flusher().flush_inbox(group).await;
             };
 
-            this.inboxes.limit_change(tagged).await.is_ok()
+            this.inboxes.limit_change(flush_untagged).await.is_ok()
         }))
     }
 
@@ -99,8 +104,12 @@ impl SubscribeHandler {
     ) -> RoutePropagation {
         let this = self.clone();
         let session = connection.session.clone();
-        let switch = async move {
+
+        // This future yields whether all nodes know the new routes, or `None` if the session has no inbox.
+        let switch_paths = async move {
             let link = session.inbox.as_deref()?;
+
+            // The messages in flight to the inbox must arrive before the inbox stops accepting them.
             if paths.out_of_inbox {
                 this.flusher().flush_inbox(link.group.id).await;
             }
@@ -110,16 +119,19 @@ impl SubscribeHandler {
                 .retain(|subscription| this.subscriptions.contains(&session, split_condition(&subscription.filter).0));
             let filters: Vec<String> =
                 subscriptions.iter().map(|subscription| split_condition(&subscription.filter).0.into()).collect();
-            let written =
-                this.subscriptions.with_suspensions(&session, subscriptions, |all| this.inboxes.subscribe(link, all));
+            let inbox_write = this
+                .subscriptions
+                .with_suspensions(&session, subscriptions, |marked| this.inboxes.subscribe(link, marked));
 
-            // One that was removed just now may have been written all the same, so remove it from the inbox again.
+            // A subscription may also have been removed from the table between the check above and the write. The write
+            // would then leave it in the inbox, so remove it there.
             let removed: Vec<String> =
                 filters.iter().filter(|filter| !this.subscriptions.contains(&session, filter)).cloned().collect();
             if !removed.is_empty() {
                 drop(link.propose(Operation::Unsubscribe(link.attachment, removed)));
             }
-            let is_known = written.await;
+
+            let are_routes_known = inbox_write.await;
 
             // The direct path closes only after the messages that are already on it have arrived.
             if paths.into_inbox {
@@ -127,20 +139,22 @@ impl SubscribeHandler {
                 this.inboxes.routing.wait().await;
                 this.subscriptions.finish_switch_to_inbox(&session, &filters);
             }
-            Some(is_known)
+            Some(are_routes_known)
         };
 
         let inboxes = self.inboxes.clone();
         let task = self.session_tasks.spawn(async move {
-            match inboxes.limit_change(switch).await {
-                Ok(is_known) => is_known,
-                Err(_) => {
+            match inboxes.limit_change(switch_paths).await {
+                Ok(are_routes_known) => are_routes_known == Some(true),
+                Err(_elapsed) => {
                     close_after_timeout(&connection);
-                    None
+                    false
                 }
             }
         });
-        Box::pin(async move { matches!(task.await, Ok(Some(true))) })
+
+        // A task that was cancelled or has panicked counts as a failure.
+        Box::pin(async move { task.await.unwrap_or(false) })
     }
 
     /// Removes subscriptions from the inbox. `out_of_inbox` is true if a QoS 0 subscription may receive their messages
@@ -152,7 +166,8 @@ impl SubscribeHandler {
         out_of_inbox: bool,
     ) {
         let Some(link) = &connection.session.inbox else { return };
-        // The flush needs a quorum in every inbox group, so it runs only if the filters really overlap.
+
+        // The flush below needs a quorum in every inbox group. Skip it unless a filter overlaps a QoS 0 subscription.
         let current = if out_of_inbox { self.subscriptions.export(&connection.session) } else { Vec::new() };
         let paths = CurrentPaths::new(&current, filters.len());
         if !filters.iter().any(|filter| paths.overlaps_direct(filter)) {
@@ -161,7 +176,7 @@ impl SubscribeHandler {
 
         // Messages in flight to the inbox must arrive before the subscription is removed there. The guard signals
         // when the removal is proposed.
-        let proposed = link.unsubscribe_proposed.lock().insert(CancellationToken::new()).clone().drop_guard();
+        let proposed_guard = link.unsubscribe_proposed.lock().insert(CancellationToken::new()).clone().drop_guard();
         let this = self.clone();
         let session = connection.session.clone();
         let connection = connection.clone();
@@ -171,9 +186,10 @@ impl SubscribeHandler {
                 close_after_timeout(&connection);
             }
 
+            // Keep a filter in the inbox if the client has subscribed to it again during the flush.
             filters.retain(|filter| !this.subscriptions.contains(&session, filter));
             drop(link.propose(Operation::Unsubscribe(link.attachment, filters)));
-            drop(proposed);
+            drop(proposed_guard);
         });
     }
 }

@@ -67,6 +67,7 @@ pub(super) fn share_key_of(subscription: &Subscription) -> Option<Arc<str>> {
 /// Returns one result for each filter of a SUBSCRIBE, given how many subscriptions replaced each. The best result
 /// counts, because it decides whether retained messages are sent.
 pub(super) fn merge_results(results: Vec<SubscribeResult>, counts: &[usize]) -> Vec<SubscribeResult> {
+    // A granted result ranks above a refusal, a new subscription above an existing one, and then the QoS decides.
     let rank = |result: &SubscribeResult| match *result {
         SubscribeResult::Granted { is_new, qos } => Some((is_new, qos)),
         _ => None,

@@ -51,14 +51,17 @@ impl ServerSubscriber {
             return Vec::new();
         }
 
+        // The request for a suspended subscription's retained messages stays queued until the subscription is resumed.
+        // Request them only while the queue has spare capacity.
         let retain_handling =
             if self.retained.has_spare_capacity() { RetainHandling::AtSubscribe } else { RetainHandling::Never };
-        let request =
+        let to_request =
             |subscription| SubscribeRequest { subscription, retain_handling, refusal: None, may_suspend: true };
-        let requests = subscriptions.iter().cloned().map(request).collect();
+        let requests = subscriptions.iter().cloned().map(to_request).collect();
         let results = self.subscriber.subscribe_admitted(connection, &[], requests).results().await;
         for (Subscription { filter, qos, subscription_id, .. }, result) in subscriptions.into_iter().zip(&results) {
-            // This request waits for the suspension to end, whereas `send_for_filter` would send `$SYS` messages now.
+            // Only queue the request, which the scheduler serves once the subscription is resumed. The client must not
+            // receive anything now, not even `$SYS` messages.
             if retain_handling.sends_retained(&filter, result) {
                 self.retained.enqueue_request(connection, filter, qos, subscription_id, RetainedPosition::default());
             }

@@ -35,6 +35,7 @@ struct TopicFilters {
     shared: SmallVec<[MatchedFilter; 4]>,
 }
 
+/// Returns the filters that match the topic. Each thread caches the result until the table's generation changes.
 fn matching_filters(inner: &Versioned<Inner>, topic: &str) -> Rc<TopicFilters> {
     let key = Key::new(topic, 0, inner.generation());
     FILTERS.with(|cache| cache.get(&key)).unwrap_or_else(|| {
@@ -121,7 +122,7 @@ impl Subscriptions {
         &self,
         message: &Message,
         check: &dyn ConditionCheck,
-        from: Option<&ClientSession>,
+        publisher: Option<&ClientSession>,
         recipients: &NodeDelivery,
     ) -> Matches {
         let mut inner = self.inner.read();
@@ -130,13 +131,18 @@ impl Subscriptions {
         // Collect the non-shared subscriptions. Those with a condition are decided below.
         let mut sessions = MatchedSessions::new();
         let mut conditional = Vec::new();
-        let mut matched = false;
+        let mut has_match = false;
         if recipients.plain {
             inner.table.for_each_subscriber(&filters.plain, |subscriber, options| {
-                let is_own_message = options.no_local && from.is_some_and(|from| from.number == subscriber.0.number);
-                let awaits_inbox = options.inbox_switch == InboxSwitch::Adding && message.qos > QoS::AtMostOnce;
-                if is_own_message || awaits_inbox {
-                    matched = true;
+                let is_own_message =
+                    options.no_local && publisher.is_some_and(|publisher| publisher.number == subscriber.0.number);
+                let is_switching_to_inbox =
+                    options.inbox_switch == InboxSwitch::Adding && message.qos > QoS::AtMostOnce;
+
+                // No Local excludes the client's own messages. A subscription that is still being added to the inbox
+                // gets no QoS 1 or 2 message from here. Both still count as a match.
+                if is_own_message || is_switching_to_inbox {
+                    has_match = true;
                     return;
                 }
 
@@ -148,8 +154,8 @@ impl Subscriptions {
             });
         }
 
-        // Collect the shared subscriptions. Those that `recipients` names have passed their conditions on the
-        // publisher's node.
+        // Collect the shared subscriptions that this node is to serve. The publisher's node has already evaluated the
+        // conditions of those listed in `recipients.groups`. Any other condition is evaluated below.
         let mut groups = SmallVec::<[u64; 4]>::new();
         let mut conditional_groups = Vec::new();
         if !recipients.groups.is_empty() || recipients.except.is_some() {
@@ -199,8 +205,8 @@ impl Subscriptions {
             }
         }
 
-        matched |= !sessions.is_empty() || !undecided.is_empty();
-        Matches { sessions, undecided, matched }
+        has_match |= !sessions.is_empty() || !undecided.is_empty();
+        Matches { sessions, undecided, matched: has_match }
     }
 
     /// Returns the sessions with a matching filter, including all members of shared subscriptions. Ignores conditions.

@@ -1,5 +1,9 @@
 //! Stores the subscriptions of this node's sessions and announces their routes to the other nodes. `matching.rs`
 //! matches messages against them, and `subscribe/mod.rs` handles SUBSCRIBE packets.
+//!
+//! A *route* tells the other nodes which messages to forward to this node. A subscription whose filter contains the
+//! client's own id can be *folded* into a *pattern route*, such as `devices/{id}/#`, which stands for the filters of
+//! many clients. In this module, a *group* is a shared subscription, and *plain* means non-shared.
 
 pub(crate) mod matching;
 pub(crate) mod options;
@@ -129,13 +133,16 @@ impl Subscriptions {
         // A non-shared route may already be known everywhere, through another session. A shared subscription changes
         // its count of members, so it is always announced.
         let is_acknowledged = |filter: &str| match self.inner.read().options(session, filter) {
+            // The subscription was removed or suspended, so it has no route to wait for.
             None => true,
             Some(_) if split_shared(filter).is_some() => false,
             Some(options) => announcer.is_acknowledged(filter, folded_into(session, filter, options).as_ref()),
         };
-        let announced = if filters.all(is_acknowledged) { None } else { announcer.announce() };
+        let announcement = if filters.all(is_acknowledged) { None } else { announcer.announce() };
 
-        both(announced, session.revocations.pending())
+        // Also wait until the nodes of the client's previous connections know that their claims are revoked. Until
+        // then, they forward no messages to its folded subscriptions.
+        both(announcement, session.revocations.pending())
     }
 
     /// Like [`Self::announce_filters`], for all subscriptions of the session.
@@ -180,10 +187,10 @@ impl Subscriptions {
             return;
         }
 
-        let before = inner.options(session, filter).cloned();
-        options.broadcast_reason = match &before {
+        let previous = inner.options(session, filter).cloned();
+        options.broadcast_reason = match &previous {
             // A replaced subscription keeps its route, so that its messages are not interrupted (MQTT-3.8.4-4).
-            Some(before) => before.broadcast_reason,
+            Some(previous) => previous.broadcast_reason,
             None => self.routes.choose(&mut inner.patterns, session, filter, &options),
         };
 
@@ -197,47 +204,47 @@ impl Subscriptions {
 
         // The new route is announced before the old one is withdrawn, so that there is no gap.
         let is_same_route =
-            before.as_ref().is_some_and(|before| session.reads_from_inbox(before.matched_qos()) == qos_0_only);
+            previous.as_ref().is_some_and(|previous| session.reads_from_inbox(previous.matched_qos()) == qos_0_only);
         if !is_same_route {
             self.routes.announce_added(session, filter, &options);
-            if let Some(before) = &before {
-                self.routes.announce_removed(session, filter, before);
+            if let Some(previous) = &previous {
+                self.routes.announce_removed(session, filter, previous);
             }
         }
 
         inner.table.add(Subscriber(session.clone()), filter, options);
     }
 
-    /// Makes the session a member of a shared subscription. `topics` is the filter without its `$share/{name}/` prefix.
+    /// Makes the session a member of a shared subscription. `topic_filter` lacks the `$share/{name}/` prefix.
     fn join_group(
         &self,
         inner: &mut Inner,
         session: &Arc<ClientSession>,
         filter: &str,
-        topics: &str,
+        topic_filter: &str,
         mut options: SubscriptionOptions,
     ) {
         options.broadcast_reason = Some(BroadcastReason::Shared);
         self.has_shared_conditions.fetch_or(options.condition.is_some(), atomic::Ordering::SeqCst);
 
-        let previous = inner.groups.find(session.number, filter).map(|(key, _)| key.clone());
+        let previous_key = inner.groups.find(session.number, filter).map(|(key, _)| key.clone());
         let key = share_key(filter, options.condition.as_ref().map(|condition| condition.id));
-        let is_same_route = previous.as_deref() == Some(&*key)
+        let is_same_route = previous_key.as_deref() == Some(&*key)
             && inner.uses_inbox(session, filter) == Some(session.reads_from_inbox(options.matched_qos()));
 
         let JoinOutcome { group, is_new_group } = inner.groups.join(session, &key, options);
         if is_new_group {
-            inner.shared.add(group, topics, ());
+            inner.shared.add(group, topic_filter, ());
         }
         if !is_same_route {
             self.routes.announce_members(&inner.groups, &key);
         }
 
         // The condition is part of the key, so with another condition the session has changed groups.
-        if let Some(previous) = previous.as_deref()
-            && previous != &*key
+        if let Some(previous_key) = previous_key.as_deref()
+            && previous_key != &*key
         {
-            self.leave_group(inner, session, previous);
+            self.leave_group(inner, session, previous_key);
         }
     }
 
@@ -265,9 +272,14 @@ impl Subscriptions {
     }
 
     fn leave_group(&self, inner: &mut Inner, session: &ClientSession, key: &str) {
-        if let (Some(Some(emptied)), Some((_, topics))) = (inner.groups.leave(session.number, key), split_shared(key)) {
-            inner.shared.remove(&emptied, topics);
+        // If the last member has left, remove the group's filter from the table.
+        let emptied_group = inner.groups.leave(session.number, key).flatten();
+        if let Some(group) = emptied_group
+            && let Some((_, topic_filter)) = split_shared(key)
+        {
+            inner.shared.remove(&group, topic_filter);
         }
+
         self.routes.announce_members(&inner.groups, key);
     }
 
@@ -335,6 +347,7 @@ impl Subscriptions {
         let filter = subscription.filter.as_str();
         let options = self.options_for(subscription);
         let mut inner = self.inner.write();
+
         // Check under the table lock, so that a session that ends concurrently leaves no subscription behind.
         if !session.is_attached_to(connection.number) {
             return Err(AddSubscriptionError::NotAttached);
@@ -358,15 +371,16 @@ impl Subscriptions {
         let used_inbox = previous.map(|previous| session.reads_from_inbox(previous.matched_qos()));
         let uses_inbox = session.reads_from_inbox(options.qos);
         let changes_condition = previous.is_some_and(|previous| previous.condition != options.condition);
-        // A switch waits for every node, so the exact test for an overlap pays only with pattern routes. Without them,
-        // the SUBACK for a new route waits for every node in any case.
-        let overlaps = || {
+
+        // A switch makes the SUBACK wait for every node. With pattern routes, an exact test for an overlap with a QoS 0
+        // subscription can avoid that wait. Without them, a new route causes the wait in any case, so skip the test.
+        let overlaps_qos_0 = || {
             session.may_overlap_qos_0(filter)
                 && (!self.routes.scale_out.pattern_routes() || may_overlap_direct(&inner, session, filter))
         };
         let inbox_switch = match used_inbox {
             Some(false) if uses_inbox => InboxSwitch::Upgrading,
-            _ if uses_inbox && (!exists || changes_condition) && overlaps() => InboxSwitch::Adding,
+            _ if uses_inbox && (!exists || changes_condition) && overlaps_qos_0() => InboxSwitch::Adding,
             _ => InboxSwitch::NotPending,
         };
 
@@ -426,16 +440,17 @@ impl Subscriptions {
         subscriptions: Vec<Subscription>,
         is_suspended: impl Fn(&Subscription) -> bool,
     ) {
-        // A route that is new on this node may match old wills. Count it, so that the node catches up with the feeds.
-        if let Some(routes) = &self.routes.announcer
+        // A route that is new on this node may match wills that this node has not read yet. Incrementing
+        // `route_imports` tells `wills/catch_up.rs` that it must read them.
+        if let Some(announcer) = &self.routes.announcer
             && self.routes.scale_out.any_node_may_filter()
         {
-            let is_new = |Subscription { filter, .. }: &Subscription| {
+            let adds_route = |Subscription { filter, .. }: &Subscription| {
                 !filter.starts_with('$')
                     && IdPattern::of(session.client_id.as_str(), filter).is_none()
-                    && !routes.is_acknowledged(filter, None)
+                    && !announcer.is_acknowledged(filter, None)
             };
-            if subscriptions.iter().any(is_new) {
+            if subscriptions.iter().any(adds_route) {
                 self.route_imports.fetch_add(1, atomic::Ordering::SeqCst);
             }
         }

@@ -37,6 +37,7 @@ impl Routes {
         match IdPattern::of(session.client_id.as_str(), filter) {
             None if filter.starts_with('$') => Some(BroadcastReason::SystemTopic),
             None => Some(BroadcastReason::NoClientId),
+            // The filter contains the client's id. It is folded unless one of the following cases prevents that.
             Some(_) if !session.revocations.are_known() => Some(BroadcastReason::Disabled),
             Some(_) if session.has_inbox() && self.queue_qos_0 => Some(BroadcastReason::QueueQos0),
             Some(_) if session.reads_from_inbox(options.qos) && options.condition.is_some() => {
@@ -85,13 +86,13 @@ impl Routes {
     /// Announces the current members of a shared subscription.
     pub(super) fn announce_members(&self, groups: &SharedGroups, key: &str) {
         let Some(announcer) = &self.announcer else { return };
-        let (count, offline, with_inbox) = groups.member_counts(key);
+        let (member_count, are_offline, with_inbox_count) = groups.member_counts(key);
         let condition = groups.number(key).and_then(|group| groups.condition(group));
         announcer.set_member_count(
             &join_condition(key, condition.map(|condition| &*condition.text)),
-            count,
-            offline,
-            with_inbox,
+            member_count,
+            are_offline,
+            with_inbox_count,
         );
     }
 }

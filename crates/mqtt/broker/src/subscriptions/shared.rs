@@ -55,26 +55,26 @@ impl SharedGroups {
     pub(crate) fn join(
         &mut self,
         session: &Arc<ClientSession>,
-        whole: &str,
+        key: &str,
         options: SubscriptionOptions,
     ) -> JoinOutcome {
-        let (number, is_new_group) = match self.by_name.get(whole) {
+        let (number, is_new_group) = match self.by_name.get(key) {
             Some(number) => (*number, false),
             None => {
                 self.last_number += 1;
-                self.by_name.insert(Arc::from(whole), self.last_number);
+                self.by_name.insert(Arc::from(key), self.last_number);
                 (self.last_number, true)
             }
         };
 
         let group = self.by_number.entry(number).or_insert_with(|| SharedGroup {
-            name: Arc::from(whole),
+            name: Arc::from(key),
             members: Vec::new(),
             round_robin_counter: AtomicUsize::new(0),
         });
 
         match group.members.iter_mut().find(|(member, _)| member.number == session.number) {
-            Some((_, present)) => *present = options,
+            Some((_, member_options)) => *member_options = options,
             None => {
                 group.members.push((session.clone(), options));
                 self.by_session.entry(session.number).or_default().push(group.name.clone());
@@ -85,17 +85,17 @@ impl SharedGroups {
         JoinOutcome { group: number, is_new_group }
     }
 
-    /// Removes a member. Returns `None` if the session was not a member, and the group's number if the group is now
-    /// empty.
-    pub(crate) fn leave(&mut self, session: u64, whole: &str) -> Option<Option<u64>> {
-        let number = *self.by_name.get(whole)?;
+    /// Removes a member. Returns `None` if the session was not a member, `Some(None)` if other members remain, and
+    /// otherwise the number of the group, which is now deleted.
+    pub(crate) fn leave(&mut self, session: u64, key: &str) -> Option<Option<u64>> {
+        let number = *self.by_name.get(key)?;
         let group = self.by_number.get_mut(&number)?;
-        let place = group.members.iter().position(|(member, _)| member.number == session)?;
-        group.members.remove(place);
+        let index = group.members.iter().position(|(member, _)| member.number == session)?;
+        group.members.remove(index);
         self.count -= 1;
 
         if let Some(filters) = self.by_session.get_mut(&session) {
-            filters.retain(|present| **present != *whole);
+            filters.retain(|other_key| **other_key != *key);
             if filters.is_empty() {
                 self.by_session.remove(&session);
             }
@@ -106,7 +106,7 @@ impl SharedGroups {
         }
 
         self.by_number.remove(&number);
-        self.by_name.remove(whole);
+        self.by_name.remove(key);
         Some(Some(number))
     }
 
@@ -128,15 +128,15 @@ impl SharedGroups {
 
     /// Returns the keys of a session's shared subscriptions, with their options.
     pub(crate) fn options_of(&self, session: u64) -> impl Iterator<Item = (&str, &SubscriptionOptions)> {
-        self.filters_of(session).iter().filter_map(move |whole| {
-            let group = self.by_number.get(self.by_name.get(whole)?)?;
+        self.filters_of(session).iter().filter_map(move |key| {
+            let group = self.by_number.get(self.by_name.get(key)?)?;
             let (_, options) = group.members.iter().find(|(member, _)| member.number == session)?;
-            Some((&**whole, options))
+            Some((&**key, options))
         })
     }
 
-    pub(crate) fn sessions_of(&self, whole: &str) -> impl Iterator<Item = &Arc<ClientSession>> {
-        let group = self.by_name.get(whole).and_then(|number| self.by_number.get(number));
+    pub(crate) fn sessions_of(&self, key: &str) -> impl Iterator<Item = &Arc<ClientSession>> {
+        let group = self.by_name.get(key).and_then(|number| self.by_number.get(number));
         group.into_iter().flat_map(|group| group.members.iter().map(|(member, _)| member))
     }
 
@@ -162,49 +162,57 @@ impl SharedGroups {
     }
 
     /// Returns the number of the group with this key.
-    pub(crate) fn number(&self, whole: &str) -> Option<u64> {
-        self.by_name.get(whole).copied()
+    pub(crate) fn number(&self, key: &str) -> Option<u64> {
+        self.by_name.get(key).copied()
     }
 
     /// Returns three values for a group: the number of connected members (or of offline members if none is connected),
     /// whether those members are offline, and the number of members that read from an inbox, which are counted
     /// separately.
-    pub(crate) fn member_counts(&self, whole: &str) -> (u32, bool, u32) {
-        let mut held = 0;
-        let mut away = 0;
+    pub(crate) fn member_counts(&self, key: &str) -> (u32, bool, u32) {
+        let mut connected = 0;
+        let mut offline = 0;
         let mut with_inbox = 0;
-        let group = self.by_name.get(whole).and_then(|number| self.by_number.get(number));
+        let group = self.by_name.get(key).and_then(|number| self.by_number.get(number));
         for (member, options) in group.iter().flat_map(|group| &group.members) {
-            match member.is_connected() {
-                _ if member.reads_from_inbox(options.matched_qos()) => with_inbox += 1,
-                true => held += 1,
-                false => away += 1,
+            let is_connected = member.is_connected();
+            if member.reads_from_inbox(options.matched_qos()) {
+                with_inbox += 1;
+            } else if is_connected {
+                connected += 1;
+            } else {
+                offline += 1;
             }
         }
 
-        if held > 0 { (held, false, with_inbox) } else { (away, away > 0, with_inbox) }
+        if connected > 0 { (connected, false, with_inbox) } else { (offline, offline > 0, with_inbox) }
     }
 
     /// Chooses the shared-subscription member that receives all events about one client, preferring connected members.
-    /// `about` is the hash of that client's id; if it is `None`, the configured strategy chooses.
+    /// `affinity` is the hash of that client's id; if it is `None`, the configured strategy chooses.
     pub(crate) fn choose_by_affinity(
         &self,
         group: u64,
         qos: QoS,
-        about: Option<Affinity>,
+        affinity: Option<Affinity>,
         client_hash: u64,
     ) -> Option<&(Arc<ClientSession>, SubscriptionOptions)> {
-        let Some(of) = about else { return self.choose(group, qos, client_hash, 0) };
-        let members = self.by_number.get(&group)?.members.iter().filter(|one| receives_directly(one, qos));
-        let drawn =
-            |(member, _): &&(Arc<ClientSession>, SubscriptionOptions)| of.score(member.client_id.as_str().as_bytes());
-        let held = members.clone().filter(|(member, _)| member.is_connected()).max_by_key(drawn);
-        held.or_else(|| members.max_by_key(drawn))
+        let Some(affinity) = affinity else {
+            let tried = 0;
+            return self.choose(group, qos, client_hash, tried);
+        };
+
+        let members = self.by_number.get(&group)?.members.iter().filter(|member| receives_directly(member, qos));
+        let score = |(member, _): &&(Arc<ClientSession>, SubscriptionOptions)| {
+            affinity.score(member.client_id.as_str().as_bytes())
+        };
+        let best_connected = members.clone().filter(|(member, _)| member.is_connected()).max_by_key(score);
+        best_connected.or_else(|| members.max_by_key(score))
     }
 
-    /// Chooses a member by the configured strategy, preferring connected members that can take the message. `tried` is the number of failed
-    /// attempts: the client hash strategy skips that many members, and the other strategies advance on every call
-    /// anyway.
+    /// Chooses a member by the configured strategy, preferring connected members that can take the message. `tried` is
+    /// the number of failed attempts: the client hash strategy skips that many members, and the other strategies
+    /// advance on every call anyway.
     pub(crate) fn choose(
         &self,
         group: u64,
@@ -218,16 +226,18 @@ impl SharedGroups {
         }
 
         let count = group.members.len();
-        let turn = || group.round_robin_counter.fetch_add(1, Ordering::Relaxed);
-        let first = match self.strategy {
-            Strategy::RoundRobin => turn(),
-            Strategy::Random => index_among(self.random_state.hash_one(turn()), count),
+        let next_turn = || group.round_robin_counter.fetch_add(1, Ordering::Relaxed);
+        let start_index = match self.strategy {
+            Strategy::RoundRobin => next_turn(),
+            Strategy::Random => index_among(self.random_state.hash_one(next_turn()), count),
             Strategy::HashOfClient => {
                 // Choose only among connected members, because the publisher's node counted only those.
-                let held = group.members.iter().filter(|one| one.0.is_connected() && receives_directly(one, qos));
-                let among = held.clone().count();
-                let chosen = index_among(client_hash.wrapping_add(u64::try_from(tried).unwrap_or(0)), among);
-                if let Some(member) = held.clone().nth(chosen) {
+                let connected =
+                    group.members.iter().filter(|member| member.0.is_connected() && receives_directly(member, qos));
+                let connected_count = connected.clone().count();
+                let chosen_index =
+                    index_among(client_hash.wrapping_add(u64::try_from(tried).unwrap_or(0)), connected_count);
+                if let Some(member) = connected.clone().nth(chosen_index) {
                     return Some(member);
                 }
 
@@ -235,20 +245,23 @@ impl SharedGroups {
             }
         };
 
-        // A retry must not choose the same member again, whose queue is full.
+        // On the first attempt, skip ahead to a member that has capacity. A retry does not, because that could choose
+        // the same member again, whose queue is full.
         if tried == 0
             && self.strategy != Strategy::HashOfClient
-            && let Some(step) = group.steps_to_available_member(first, qos)
+            && let Some(step) = group.steps_to_available_member(start_index, qos)
         {
-            // Otherwise the member after a slow one would get its turns too.
+            // Advance the counter past the skipped members. Otherwise the member after a slow one would also get the
+            // slow one's turns.
             if step > 0 {
                 group.round_robin_counter.fetch_add(step, Ordering::Relaxed);
             }
-            return Some(&group.members[first.wrapping_add(step) % count]);
+            return Some(&group.members[start_index.wrapping_add(step) % count]);
         }
 
-        let in_turn = |step: usize| &group.members[first.wrapping_add(step) % count];
-        let mut members = (0..count).map(in_turn).filter(|one| receives_directly(one, qos));
+        // Take the first connected member from `start_index` on, or else the first offline one.
+        let member_at_step = |step: usize| &group.members[start_index.wrapping_add(step) % count];
+        let mut members = (0..count).map(member_at_step).filter(|member| receives_directly(member, qos));
         members.clone().find(|(member, _)| member.is_connected()).or_else(|| members.next())
     }
 }

@@ -63,9 +63,10 @@ impl Subscriptions {
         connection: u64,
         is_allowed: impl Fn(&Subscription) -> bool,
     ) -> Vec<Subscription> {
-        // Policies are evaluated outside the write lock, which blocks all deliveries.
+        // Find the subscriptions in the wrong state: allowed but suspended, or denied but active. Policies are
+        // evaluated outside the write lock, which blocks all deliveries.
         let mut outdated = self.states(session);
-        outdated.retain(|(one, is_suspended)| is_allowed(one) == *is_suspended);
+        outdated.retain(|(subscription, is_suspended)| is_allowed(subscription) == *is_suspended);
 
         if outdated.is_empty() {
             return Vec::new();
@@ -77,26 +78,27 @@ impl Subscriptions {
         }
 
         let mut change = SuspensionChange::default();
-        let mut suspended = Vec::new();
-        for (one, resumes) in outdated {
-            let filter = one.filter.as_str();
-            let options = if resumes { inner.suspended.get(session, filter) } else { inner.options(session, filter) };
+        let mut newly_suspended = Vec::new();
+        for (subscription, must_resume) in outdated {
+            let filter = subscription.filter.as_str();
+            let options =
+                if must_resume { inner.suspended.get(session, filter) } else { inner.options(session, filter) };
 
             // A SUBSCRIBE may have changed the QoS, on which the permission depends.
-            let Some(options) = options.filter(|options| options.qos == one.qos).cloned() else { continue };
+            let Some(options) = options.filter(|options| options.qos == subscription.qos).cloned() else { continue };
             self.remove_locked(&mut inner, session, filter);
-            if resumes {
+            if must_resume {
                 self.add_locked(&mut inner, session, filter, options);
-                change.resume.push(one.filter);
+                change.resume.push(subscription.filter);
             } else {
                 inner.suspended.insert(session, filter.to_owned(), options);
                 change.suspend.push(filter.to_owned());
-                suspended.push(one);
+                newly_suspended.push(subscription);
             }
         }
 
         propose(session, change);
-        suspended
+        newly_suspended
     }
 
     /// Marks the subscriptions that a policy change has suspended since they were granted, and passes all to `write`.
@@ -148,7 +150,9 @@ impl Subscriptions {
 
 /// The caller holds the table's lock, so that the inbox applies the changes in the same order.
 fn propose(session: &ClientSession, change: SuspensionChange) {
-    if let Some(link) = session.inbox.as_ref().filter(|_| !change.is_empty()) {
+    if let Some(link) = &session.inbox
+        && !change.is_empty()
+    {
         drop(link.propose(Operation::ChangeSuspensions(link.attachment, change)));
     }
 }

@@ -73,16 +73,17 @@ impl FeedCatchUp {
     }
 
     /// Waits until this node has read the wills that were due before the call. Returns false on timeout.
-    pub(crate) fn run(self: Arc<Self>, limit: Duration) -> BoxFuture<'static, bool> {
+    pub(crate) fn run(self: Arc<Self>, max_wait: Duration) -> BoxFuture<'static, bool> {
         let read = self.read_due_wills();
-        Box::pin(async move { timeout(limit, read).await.is_ok() })
+        Box::pin(async move { timeout(max_wait, read).await.is_ok() })
     }
 
     /// Like [`Self::run`]. The caller sets the timeout.
     pub(super) fn read_due_wills(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        let outdated = self.rounds.latest();
+        // A round that has already started may miss a will that is due now, so wait for a later one.
+        let outdated_round = self.rounds.latest();
         Box::pin(async move {
-            self.rounds.after(outdated, self.read_all()).await;
+            self.rounds.after(outdated_round, self.read_all()).await;
         })
     }
 
@@ -102,6 +103,7 @@ impl FeedCatchUp {
                 return;
             }
 
+            // Use the lowest end that a replica has reported in this attempt or an earlier one.
             end = reported.into_iter().filter_map(|reply| reply.ok().flatten()).chain(end).min();
             if let Some(index) = end {
                 // The cursor must pass the position, and it stops at the end of the entry.
@@ -115,8 +117,11 @@ impl FeedCatchUp {
         }
     }
 
-    /// A client's next connection waits until every live replica has its will. Without a read point, the lowest index
-    /// among them therefore still covers the wills that a later message may have replaced.
+    /// Returns the end of the partition's feed. That is the read point if the partition has a quorum, and otherwise the
+    /// applied index of each live replica.
+    ///
+    /// The lowest of those indexes is enough. A client's next connection waits until every live replica has its will,
+    /// so that index covers every will that a later message may have replaced.
     async fn query_ends(&self, partition: PartitionId) -> Vec<Result<Option<LogIndex>, CallError>> {
         if let Ok(Ok(index)) = timeout(READ_POINT_TIMEOUT, self.store.read_point(partition)).await {
             return vec![Ok(Some(index))];

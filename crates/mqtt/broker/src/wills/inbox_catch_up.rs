@@ -57,7 +57,9 @@ impl InboxCatchUp {
 
     /// Returns true if the group's routes cover the filter, so that reconnects already wait for the group.
     fn is_awaited(&self, group: InboxGroup, client_id: &ClientId, filter: &str) -> bool {
-        // Read as a topic, a wildcard matches only a wildcard. The second probe keeps `+` from covering `#`.
+        // Look the filter up as if it were a topic. A wildcard in it then matches only a route that has a wildcard
+        // there too. A trailing `#` would also match a route's `+`, so the second lookup adds a level, which only a
+        // route's `#` matches.
         let is_routed = |topic: &str| {
             let WillRecipients { inboxes, pattern_inboxes, .. } = self.peers.will_recipients(topic, client_id);
             inboxes.contains(&group)
@@ -66,10 +68,12 @@ impl InboxCatchUp {
         is_routed(filter) && (!filter.ends_with('#') || is_routed(&format!("{filter}/#")))
     }
 
-    /// The caller sets the timeout.
+    /// Waits until the group has committed its offset past the due wills that match the filters. The caller sets the
+    /// timeout.
     pub(super) async fn wait(&self, group: InboxGroup, filters: &[String]) {
         let Some(log) = self.inboxes.log() else { return };
 
+        // Skip the lookup if the last one found no will, and this node has passed no will since then.
         let lookups = Arc::clone(self.lookups.lock().entry(group).or_default());
         let Lookups { rounds, empty_in } = &*lookups;
         let generation = self.generation.load(Ordering::SeqCst);
@@ -86,6 +90,7 @@ impl InboxCatchUp {
             }
         };
 
+        // Concurrent callers share one lookup, which must start after this call.
         let wills = rounds.after(rounds.latest(), lookup).await;
         if wills.is_empty() {
             empty_in.fetch_max(generation, Ordering::SeqCst);

@@ -91,7 +91,7 @@ impl NewRoutes {
     pub(crate) fn begin<'a>(
         self: &Arc<Self>,
         client_id: &ClientId,
-        inbox: Option<InboxGroup>,
+        inbox_group: Option<InboxGroup>,
         subscriptions: impl IntoIterator<Item = &'a Subscription>,
         is_allowed: impl Fn(&Subscription) -> bool,
     ) -> Option<PendingRoutes> {
@@ -103,12 +103,12 @@ impl NewRoutes {
             }
 
             let is_new_in_inbox =
-                inbox.is_some_and(|group| self.inbox_catch_up.is_needed(group, client_id, subscription));
+                inbox_group.is_some_and(|group| self.inbox_catch_up.is_needed(group, client_id, subscription));
             let is_new = is_new_in_inbox || !self.is_awaited(client_id, &subscription.filter);
             if is_new && is_allowed(subscription) {
                 filters.push(subscription.filter.clone());
                 if is_new_in_inbox {
-                    group = inbox;
+                    group = inbox_group;
                 }
             }
         }
@@ -129,12 +129,15 @@ impl NewRoutes {
     /// Returns true if all nodes know this filter's route, so that a reconnecting client waits until this node has
     /// delivered its matching will.
     fn is_awaited(&self, client_id: &ClientId, filter: &str) -> bool {
-        let Some(routes) = self.subscriptions.route_announcer() else { return true };
+        let Some(announcer) = self.subscriptions.route_announcer() else { return true };
         if !self.feed_catch_up.is_needed() {
-            return routes.is_acknowledged(filter, None);
+            return announcer.is_acknowledged(filter, None);
         }
+
+        // A route that is not a pattern may have been added without a catch-up, for example by a resumed session. It
+        // counts only after a catch-up has covered it.
         let pattern = IdPattern::of(client_id.as_str(), filter);
-        routes.is_acknowledged(filter, pattern.as_ref())
+        announcer.is_acknowledged(filter, pattern.as_ref())
             && (pattern.is_some() || self.feed_catch_up.covers_all_routes())
     }
 }
@@ -147,22 +150,25 @@ impl PendingRoutes {
     /// Waits until this node and the session's inbox group have read past the wills that are already due. The error is
     /// the cause of a timeout.
     pub(crate) async fn catch_up(&mut self) -> Result<(), &'static str> {
-        let owner = self.owner.clone();
-        if owner.feed_catch_up.is_needed() {
-            if owner.inboxes.limit_change(self.announce()).await != Ok(true) {
+        let new_routes = self.owner.clone();
+
+        // First this node catches up. `limit_change` adds the timeout for subscription changes to each wait.
+        if new_routes.feed_catch_up.is_needed() {
+            if new_routes.inboxes.limit_change(self.announce()).await != Ok(true) {
                 return Err("it could not be announced to every node");
             }
 
-            if owner.inboxes.limit_change(owner.feed_catch_up.clone().read_due_wills()).await.is_err() {
+            if new_routes.inboxes.limit_change(new_routes.feed_catch_up.clone().read_due_wills()).await.is_err() {
                 return Err("this node lags behind a partition's feed");
             }
 
-            owner.retained.peer_flush.include_unread();
+            new_routes.retained.peer_flush.include_unread();
         }
 
+        // Then the session's inbox group catches up, if a filter is new there.
         let Some(group) = self.group else { return Ok(()) };
-        let passed = owner.inboxes.limit_change(owner.inbox_catch_up.wait(group, &self.filters)).await;
-        passed.map_err(|_| "its inbox group is unavailable or lags behind a feed")
+        let inbox_result = new_routes.inboxes.limit_change(new_routes.inbox_catch_up.wait(group, &self.filters)).await;
+        inbox_result.map_err(|_| "its inbox group is unavailable or lags behind a feed")
     }
 
     /// Announces the filters ahead of their subscriptions, and returns false if that fails. With filtered feeds, only a

@@ -8,6 +8,9 @@
 //!
 //! A node that reads whole feeds remembers the due wills, and waits for all nodes. With filtered feeds, the claim reports
 //! the wills, and only the nodes involved in them are awaited; `wills/guard.rs` and `wills/catch_up.rs` cover the others.
+//!
+//! A *feed* is the ordered stream of a partition's changes, including its due wills. With *filtered feeds*, a node
+//! reads only the entries that concern it.
 
 use crate::{
     order_timeouts::OrderWait,
@@ -105,6 +108,9 @@ impl Wills {
 
         let partition = self.store.local_claim_info(client_id, granted.epoch)?.partition;
         let guard = FlushGuard::new(&self.progress, client_id, partition, &history);
+
+        // The client may have an inbox if it asks for a persistent session, or continues one that began at an earlier
+        // epoch.
         let may_have_inbox = is_persistent || granted.session != Some(granted.epoch);
         Some(ReportedWills { partition, history, guard, may_have_inbox })
     }
@@ -284,6 +290,9 @@ impl Wills {
         let is_will_topic = self.is_will_topic(wills, unconfirmed, topic);
         let now = Instant::now();
         let deadline = if is_will_topic { now + PUBLISH_DELAY_MAX } else { wills.claimed_at + OTHER_TOPICS_DELAY_MAX };
+
+        // Only the shared deadline for other topics can already have passed. Such a message is published without a
+        // wait.
         if deadline <= now {
             if !are_published
                 && let Some(reported) = &wills.reported
@@ -297,7 +306,7 @@ impl Wills {
 
         let this = Arc::clone(self);
         let wills = Arc::clone(wills);
-        let must_settle = unconfirmed.is_some();
+        let has_unconfirmed_wills = unconfirmed.is_some();
         Some(Box::pin(async move {
             let wait = async {
                 if !are_published {
@@ -305,7 +314,7 @@ impl Wills {
                     wills.are_published.store(true, Ordering::Relaxed);
                 }
 
-                if must_settle && let Some(unconfirmed) = &wills.unconfirmed {
+                if has_unconfirmed_wills && let Some(unconfirmed) = &wills.unconfirmed {
                     this.wait_until_settled(&wills.client_id, wills.epoch, unconfirmed).await;
                 }
             };
@@ -314,6 +323,8 @@ impl Wills {
             if !is_in_time && !is_will_topic {
                 OrderWait::WillBeforePublish.record_timeout();
             }
+
+            // Only a timeout on a will's topic closes the connection.
             is_in_time || !is_will_topic
         }))
     }
@@ -344,8 +355,8 @@ impl Wills {
         let partition = reported.partition;
         let position = will.position;
         let nodes = self.nodes_to_flush(client_id, partition, will);
-        let on_peers = self.progress.wait_for_nodes(&nodes, (partition, position), client_id, &will.topic);
-        tokio::join!(self.progress.wait_for_local(partition, position), on_peers);
+        let peer_wait = self.progress.wait_for_nodes(&nodes, (partition, position), client_id, &will.topic);
+        tokio::join!(self.progress.wait_for_local(partition, position), peer_wait);
 
         // Only a takeover's will has a publishing node, which also writes to the inboxes. The inbox groups copy any
         // other will from the feed.
@@ -409,27 +420,29 @@ impl Wills {
         }
 
         // This node may have passed a will without recording its topic. Assume that it looks like the new one.
-        let assumed = match (partition, own_will.clone()) {
+        let assumed_will = match (partition, own_will.clone()) {
             (Some(partition), Some((topic, qos))) => {
                 Some(DueWill { partition, position: FeedPosition::default(), topic, qos })
             }
             _ => None,
         };
 
-        let taken_over = self.remote_takeovers.latest_possible(client_id, assumed.as_ref());
-        if let Some(will) = &taken_over {
+        // The will of a connection that was taken over is published by the node that took it over.
+        let takeover_will = self.remote_takeovers.latest_possible(client_id, assumed_will.as_ref());
+        if let Some(will) = &takeover_will {
             self.progress.wait_for_peers(client_id, will).await;
         }
 
-        let due = self.pending.latest_possible(client_id, assumed.as_ref());
-        if let Some(will) = &due {
+        // Any other will is delivered by each node, and copied from the feed by the inbox groups.
+        let other_will = self.pending.latest_possible(client_id, assumed_will.as_ref());
+        if let Some(will) = &other_will {
             self.progress.wait_for_peers(client_id, will).await;
             self.wait_for_inboxes(client_id, will, true).await;
         }
         self.failover.wait_for_client(client_id).await;
         self.in_flight.wait_for(client_id).await;
         // Only now has the responsible node dispatched the wills to the shared subscriptions.
-        for will in taken_over.into_iter().chain(due) {
+        for will in takeover_will.into_iter().chain(other_will) {
             self.send_marker_to_members(client_id, &will.topic, will.qos).await;
         }
     }
@@ -445,21 +458,21 @@ impl Wills {
         self.in_flight.wait_for(client_id).await;
 
         // A node that has just started does not know yet which groups have subscribers.
-        while let Some(known) = self.peers.inbox_routes_pending()
-            && !known.await
+        while let Some(route_wait) = self.peers.inbox_routes_pending()
+            && !route_wait.await
         {
             tokio::time::sleep(ROUTES_RETRY_DELAY).await;
         }
 
         // A pattern route, such as `devices/{id}/#`, names one subscriber. Only that client's group can want the will.
         let WillRecipients { mut inboxes, pattern_inboxes, .. } = self.peers.will_recipients(&will.topic, client_id);
-        for (subscriber, announcers) in pattern_inboxes {
+        for (subscriber, announcing_groups) in pattern_inboxes {
             // A group without a subscriber commits its feed offset late. Do not wait for it if the subscriber is this
             // client, and it is known to have no inbox.
             if subscriber == *client_id && !may_have_inbox {
                 continue;
             }
-            inboxes.extend(announcers.into_iter().find(|group| *group == log.group_of(&subscriber)));
+            inboxes.extend(announcing_groups.into_iter().find(|group| *group == log.group_of(&subscriber)));
         }
 
         for group in inboxes {

@@ -104,29 +104,34 @@ impl Wills {
             return;
         }
 
-        let is_kept = entry.transition.will().is_some_and(|will| will.message.qos > QoS::AtMostOnce);
+        // The partition expects a report only for a will above QoS 0.
+        let needs_report = entry.transition.will().is_some_and(|will| will.message.qos > QoS::AtMostOnce);
         let this = Arc::clone(self);
         let client_id = entry.client_id.clone();
 
         let epoch = entry.epoch;
-        let id = self.id_of(partition, entry);
+        let will_id = self.id_of(partition, entry);
         let in_flight = self.in_flight.begin(&client_id);
         self.publish_tasks.spawn(async move {
             let is_done = match will {
-                Some(will) => this.publish_in_order(&client_id, incarnation, &will, TakeoverWill { id, epoch }).await,
+                Some(will) => {
+                    this.publish_in_order(&client_id, incarnation, &will, TakeoverWill { id: will_id, epoch }).await
+                }
                 None => true,
             };
 
             drop(in_flight);
-            if !is_kept {
+            if !needs_report {
                 return;
             }
 
-            let report = match is_done {
-                true => WillReport::Published(client_id.clone(), epoch),
-                false => WillReport::Failed(client_id.clone(), epoch),
+            let report = if is_done {
+                WillReport::Published(client_id.clone(), epoch)
+            } else {
+                WillReport::Failed(client_id.clone(), epoch)
             };
 
+            // Report to the partition, and then wake the new connection if it waits for this report.
             let is_applied = this.store.report_will(partition, incarnation, report).await;
             let settlement = this.awaited_reports.0.lock().remove(&(client_id, epoch));
             if let Some(settlement) = settlement {
@@ -144,23 +149,24 @@ impl Wills {
         will: &Arc<Message>,
         identity: TakeoverWill,
     ) -> bool {
-        let from = ConnectionlessOrigin { incarnation, client_id: client_id.clone(), will: Some(identity) };
-        let verdict = self.publisher.dispatch(&from, will, true).outcome().await;
+        let origin = ConnectionlessOrigin { incarnation, client_id: client_id.clone(), will: Some(identity) };
+        let verdict = self.publisher.dispatch(&origin, will, true).outcome().await;
         self.send_ordering_marker(client_id, &will.topic, will.qos).await;
         self.send_marker_to_members(client_id, &will.topic, will.qos).await;
         tracing::debug!(%client_id, ?verdict, "published the will of a connection that was taken over");
         !matches!(verdict, PublishOutcome::Failed | PublishOutcome::Unavailable { .. })
     }
 
-    /// The caller sets the timeout.
-    pub(super) async fn wait_until_settled(&self, client_id: &ClientId, claim: Epoch, wills: &UnconfirmedWills) {
+    /// Waits until each of the wills is confirmed, or reissued and delivered. The caller sets the timeout.
+    pub(super) async fn wait_until_settled(&self, client_id: &ClientId, claim_epoch: Epoch, wills: &UnconfirmedWills) {
         if wills.own.is_some() {
             let _ = timeout(OWN_REPORT_TIMEOUT, wills.settlement.reported.notified()).await;
         }
 
+        // Poll the partition with a growing interval, until it returns the wills that it has reissued.
         let mut interval = FIRST_QUERY_INTERVAL;
         while !wills.is_settled() {
-            let Some(reissued) = self.store.reissued_wills(client_id.clone(), claim).await else {
+            let Some(reissued) = self.store.reissued_wills(client_id.clone(), claim_epoch).await else {
                 sleep(interval).await;
                 interval = (interval * 2).min(QUERY_INTERVAL_MAX);
                 continue;

@@ -87,11 +87,12 @@ impl ConnectAuthorizer {
         // Apply the connect rate limit before checking credentials, so that a connect storm does not cost one password
         // hash per attempt. A CONNECT from a blocked IP address costs no hash and must not use up the limit, so it
         // counts only if it authenticates.
-        let is_charged = verified.is_some();
-        let name = attempted_name(request.username.as_deref(), request.client_id.as_str());
-        let is_blocked = !is_charged && self.admission.is_blocked(from.address.ip(), name);
+        // Enhanced authentication, which sets `verified`, has already charged the limit.
+        let is_already_charged = verified.is_some();
+        let login_name = attempted_name(request.username.as_deref(), request.client_id.as_str());
+        let is_blocked = !is_already_charged && self.admission.is_blocked(from.address.ip(), login_name);
         if !is_blocked {
-            self.charge_connect(request, is_charged)?;
+            self.charge_connect(request, is_already_charged)?;
         }
 
         // Check the connection limit early to avoid wasted work. It is checked again at registration, which catches
@@ -107,9 +108,12 @@ impl ConnectAuthorizer {
 
         let in_flight = InFlightConnect::enter(self)?;
         let account = self.authorize(request, from, verified, rejection).await?;
+
+        // The CONNECT from a blocked address has authenticated, so it counts toward the rate limit now.
         if is_blocked {
-            self.charge_connect(request, is_charged)?;
+            self.charge_connect(request, is_already_charged)?;
         }
+
         let has_identity = self.check_identity(&request.client_id, &account, rejection).await?;
 
         // Count only authorized CONNECTs, so that an attacker cannot lock a client out by using its id.
@@ -133,6 +137,8 @@ impl ConnectAuthorizer {
             None => return Ok(false),
             // The client has logged in with its device identity, so the authenticator has just checked it.
             Some(_) if account.device_properties.is_some() => return Ok(true),
+            // Identities reserve their client ids, so `get_before_claim`, which may miss a recent change, is not
+            // enough.
             Some(identities) if self.admission.client_id_rules().identities_reserve => identities.get(client_id).await,
             Some(identities) => identities.get_before_claim(client_id).await,
         };
@@ -173,14 +179,14 @@ impl ConnectAuthorizer {
     pub(super) async fn confirm_identity(
         &self,
         client_id: &ClientId,
-        claim: Epoch,
+        claim_epoch: Epoch,
         account: &Account,
         had_identity: bool,
         rejection: &RejectionReason,
     ) -> Result<(), ConnectRefusal> {
         let Some(identities) = &self.identities else { return Ok(()) };
         let identity = if had_identity {
-            identities.get_after_claim(client_id, claim).await
+            identities.get_after_claim(client_id, claim_epoch).await
         } else {
             // An identity may have been created while the login waited. This weaker read finds it, without making every
             // CONNACK wait for a replica.
@@ -306,8 +312,8 @@ impl<'a> InFlightConnect<'a> {
     fn enter(authorizer: &'a ConnectAuthorizer) -> Result<Self, ConnectRefusal> {
         // The guard exists first, so that it also undoes the increment for a rejected CONNECT.
         let guard = InFlightConnect(authorizer);
-        let before = authorizer.connects_in_flight.fetch_add(1, Ordering::SeqCst);
-        if before >= authorizer.config.connects_waiting { Err(ConnectRefusal::Busy) } else { Ok(guard) }
+        let others_in_flight = authorizer.connects_in_flight.fetch_add(1, Ordering::SeqCst);
+        if others_in_flight >= authorizer.config.connects_waiting { Err(ConnectRefusal::Busy) } else { Ok(guard) }
     }
 }
 
