@@ -3,6 +3,9 @@
 //! A message goes to every node that announced a matching route, and to every node that has not announced its routes
 //! yet. There is a stream to each live node, that is, each node that serves or may serve soon. Items queued for a
 //! fenced node are dropped. `receiver.rs` handles incoming items, and `stream_items.rs` defines their encoding.
+//!
+//! A *receipt* is a peer's acknowledgement of one stream item, with its response if it has one. An *incarnation* is one
+//! period in which a node holds its lease. A *digest* is a checksum of all routes that a node has announced.
 
 use crate::{
     feed_routes,
@@ -89,23 +92,32 @@ impl Forwarder {
         // first items contain the incarnations, and a stream to a peer must exist before that peer's routes are
         // acknowledged.
         let need_snapshot = self.routes.local.lock().set_live(me, &live);
-        let open = streams.peers();
+        let already_open = streams.peers();
         streams.set_peers(&live.into_keys().collect());
         self.routes.remote.write().set_members(me, members);
-        let mut own = self.routes.local.lock();
 
-        // An announcement since `set_live` may have gone to the previous set of streams.
-        own.outdate_acks();
-        for node in need_snapshot.into_iter().filter(|node| open.contains(node)) {
-            for part in own.snapshot_parts(node) {
+        // An announcement since `set_live` may have gone to the previous set of streams, so its acknowledgements no
+        // longer prove that all peers know it.
+        let mut local_routes = self.routes.local.lock();
+        local_routes.outdate_acks();
+
+        // A new stream starts with a snapshot by itself. An existing stream must be sent one.
+        for node in need_snapshot.into_iter().filter(|node| already_open.contains(node)) {
+            for part in local_routes.snapshot_parts(node) {
                 // If the peer's queue is full, this part of the route snapshot is dropped. The peer then detects a gap
                 // at the next route change, and the stream restarts.
                 let _ = streams.try_send_without_receipt(node, part);
             }
         }
 
-        drop(own);
-        self.ready_incarnation.send_if_modified(|ready| std::mem::replace(ready, me.max(*ready)) < me);
+        drop(local_routes);
+        self.ready_incarnation.send_if_modified(|ready| {
+            let is_newer = *ready < me;
+            if is_newer {
+                *ready = me;
+            }
+            is_newer
+        });
     }
 
     /// Waits until forwarding is set up for this incarnation, which means that all members that registered earlier are
@@ -114,7 +126,8 @@ impl Forwarder {
         // This cannot fail, because `self` owns the sender.
         let _ = self.ready_incarnation.subscribe().wait_for(|ready| *ready >= incarnation).await;
 
-        // Each peer with unknown routes chooses a member of a shared subscription by itself, so two would both deliver.
+        // A peer whose routes are unknown gets every message, and delivers it to its own members of shared
+        // subscriptions. With two such peers, a shared subscription could receive a message twice.
         let routes_known = async {
             while self.routes.remote.read().unknown_peer_count() > 1 {
                 tokio::time::sleep(PEER_ROUTES_POLL_INTERVAL).await;
@@ -133,8 +146,9 @@ impl Forwarder {
 
     /// Waits until the node has acknowledged all items queued for it so far, or is no longer live.
     pub(crate) async fn flush(&self, node: NodeId) {
-        if let Ok(sent) = self.streams.send(node, Bytes::new()).await {
-            let _ = sent.wait_for_ack().await;
+        // The stream is ordered, so the acknowledgement of an empty item covers all earlier items.
+        if let Ok(receipt) = self.streams.send(node, Bytes::new()).await {
+            let _ = receipt.wait_for_ack().await;
         }
     }
 
@@ -144,7 +158,7 @@ impl Forwarder {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(every) => self.announce_change(|own| Some(own.digest())),
+                () = tokio::time::sleep(every) => self.announce_change(|local_routes| Some(local_routes.digest())),
             }
         }
     }
@@ -177,10 +191,10 @@ impl Forwarder {
         routes_version: Option<u64>,
         guard: Option<Arc<dyn WillGuard>>,
         mut peers: Vec<(NodeId, NodeDelivery)>,
-        mut sent: Vec<Option<PendingReceipt>>,
+        mut receipts: Vec<Option<PendingReceipt>>,
     ) -> PendingAcks {
         if !self.routes_changed_since(routes_version) {
-            return pending_acks(peers, sent);
+            return pending_acks(peers, receipts);
         }
 
         // Sessions that move between nodes use no pattern routes.
@@ -200,19 +214,19 @@ impl Forwarder {
 
             let recipients =
                 NodeDelivery { id: local.id, will_incarnation: local.will_incarnation, ..NodeDelivery::plain() };
-            sent.push(self.send(node, items.item_for(&recipients)).await);
+            receipts.push(self.send(node, items.item_for(&recipients)).await);
             peers.push((node, recipients));
         }
 
-        pending_acks(peers, sent)
+        pending_acks(peers, receipts)
     }
 
     /// Removes the inbox groups that cannot have the client. Returns false if no destination remains.
     fn keep_own_group(&self, found: &mut PatternMatch) -> bool {
         if !found.inboxes.is_empty()
-            && let Some(own) = self.inboxes.group_of(&found.client_id)
+            && let Some(client_group) = self.inboxes.group_of(&found.client_id)
         {
-            found.inboxes.retain(|group| *group == own);
+            found.inboxes.retain(|group| *group == client_group);
         }
         !found.nodes.is_empty() || !found.inboxes.is_empty()
     }
@@ -224,8 +238,8 @@ impl Forwarder {
 
     fn announce_change(&self, change: impl FnOnce(&mut LocalRoutes) -> Option<Bytes>) {
         // Queue under the lock, so that changes are sent in sequence order.
-        let mut own = self.routes.local.lock();
-        if let Some(item) = change(&mut own) {
+        let mut local_routes = self.routes.local.lock();
+        if let Some(item) = change(&mut local_routes) {
             for peer in self.streams.peers() {
                 let _ = self.streams.try_send_batched(peer, item.clone());
             }
@@ -235,19 +249,19 @@ impl Forwarder {
 
 impl RouteAnnouncer for Forwarder {
     fn route_added(&self, filter: &str, qos_0_only: bool) {
-        self.announce_change(|own| own.add(filter, qos_0_only));
+        self.announce_change(|local_routes| local_routes.add(filter, qos_0_only));
     }
 
     fn route_removed(&self, filter: &str, qos_0_only: bool) {
-        self.announce_change(|own| own.remove(filter, qos_0_only));
+        self.announce_change(|local_routes| local_routes.remove(filter, qos_0_only));
     }
 
     fn folded_route_added(&self, filter: &str, pattern: &IdPattern, qos_0_only: bool) {
-        self.announce_change(|own| own.add_folded(filter, pattern, qos_0_only));
+        self.announce_change(|local_routes| local_routes.add_folded(filter, pattern, qos_0_only));
     }
 
     fn folded_route_removed(&self, filter: &str, pattern: &IdPattern, qos_0_only: bool) {
-        self.announce_change(|own| own.remove_folded(filter, pattern, qos_0_only));
+        self.announce_change(|local_routes| local_routes.remove_folded(filter, pattern, qos_0_only));
     }
 
     fn is_acknowledged(&self, filter: &str, pattern: Option<&IdPattern>) -> bool {
@@ -255,9 +269,9 @@ impl RouteAnnouncer for Forwarder {
     }
 
     fn set_member_count(&self, group: &str, count: u32, away: bool, qos_0_only: u32) {
-        self.announce_change(|own| {
+        self.announce_change(|local_routes| {
             self.routes.remote.write().set_local_members(group, count, away, qos_0_only);
-            own.set_members(group, count, away, qos_0_only)
+            local_routes.set_members(group, count, away, qos_0_only)
         });
     }
 
@@ -271,19 +285,20 @@ impl RouteAnnouncer for Forwarder {
 
     fn announce(&self) -> Option<RoutePropagation> {
         let streams = &self.streams;
-        let own = self.routes.local.lock();
-        let version = own.unacknowledged_version()?;
+        let local_routes = self.routes.local.lock();
+        // There is nothing to wait for if the peers have acknowledged all routes, or if there are no peers.
+        let version = local_routes.unacknowledged_version()?;
         let peers = streams.peers();
         if peers.is_empty() {
             return None;
         }
 
         // The streams are ordered, so a peer that acknowledges this digest has applied all earlier route changes.
-        let item = own.digest();
-        let mut sent = Vec::with_capacity(peers.len());
+        let item = local_routes.digest();
+        let mut ack_futures = Vec::with_capacity(peers.len());
         for peer in peers {
             match streams.try_send_batched(peer, item.clone()) {
-                Ok(receipt) => sent.push(receipt.wait_for_ack()),
+                Ok(receipt) => ack_futures.push(receipt.wait_for_ack()),
                 // The peer is no longer live.
                 Err(EnqueueError::NoStream) => {}
                 Err(EnqueueError::Full) => return Some(Box::pin(std::future::ready(false))),
@@ -292,7 +307,9 @@ impl RouteAnnouncer for Forwarder {
 
         let routes = self.routes.clone();
         Some(Box::pin(async move {
-            if join_all(sent).await.into_iter().all(|is_acknowledged| is_acknowledged) {
+            // A wait also ends when its peer is no longer live. The announcement still succeeds then, but the version
+            // is not recorded as acknowledged.
+            if join_all(ack_futures).await.into_iter().all(|is_acknowledged| is_acknowledged) {
                 routes.local.lock().record_acknowledged(version);
             }
             true
@@ -327,8 +344,11 @@ impl PeerPublisher for Forwarder {
         check: &dyn ConditionCheck,
         narrow: &dyn Fn(&mut PatternMatch) -> bool,
     ) -> Option<FanOut> {
-        // A match without any remaining destination needs no lookup.
-        let narrow = |found: &mut PatternMatch| !self.keep_own_group(found) || narrow(found);
+        let narrow = |found: &mut PatternMatch| {
+            // A match without any remaining destination needs no lookup.
+            let has_destination = self.keep_own_group(found);
+            if has_destination { narrow(found) } else { true }
+        };
         self.routes.plan(topic, qos, check, narrow, |remote, matches| remote.fan_out(matches, topic, qos, client_hash))
     }
 
@@ -372,6 +392,7 @@ impl PeerPublisher for Forwarder {
                     return used;
                 }
 
+                // Wait only if the search covered all shared subscriptions. Then search again from the beginning.
                 if after.is_empty() {
                     share_used.notified().await;
                 }
@@ -411,16 +432,16 @@ impl PeerPublisher for Forwarder {
             return PendingAcks::none();
         };
 
-        let mut sent = Vec::with_capacity(peers.len());
+        let mut receipts = Vec::with_capacity(peers.len());
         for (peer, recipients) in &peers {
             let queued = self.streams.try_send(*peer, items.item_for(recipients));
             if matches!(queued, Err(EnqueueError::Full)) {
                 count_full_queue_drop();
             }
-            sent.push(queued.ok());
+            receipts.push(queued.ok());
         }
 
-        pending_acks(peers, sent)
+        pending_acks(peers, receipts)
     }
 
     fn publish(self: Arc<Self>, message: Arc<Message>, fan_out: FanOut) -> EnqueueFuture {
@@ -442,17 +463,17 @@ impl PeerPublisher for Forwarder {
         };
 
         // Usually every stream has capacity, and the message is queued without a wait.
-        let mut sent = Vec::with_capacity(peers.len());
+        let mut receipts = Vec::with_capacity(peers.len());
         let mut full_peers = Vec::new();
         for (index, (peer, recipients)) in peers.iter().enumerate() {
             let queued = self.streams.try_send(*peer, items.item_for(recipients));
             if matches!(queued, Err(EnqueueError::Full)) {
                 full_peers.push((index, *peer, items.item_for(recipients)));
             }
-            sent.push(queued.ok());
+            receipts.push(queued.ok());
         }
         if full_peers.is_empty() && !self.routes_changed_since(routes_version) {
-            return pending_acks(peers, sent).into_ready();
+            return pending_acks(peers, receipts).into_ready();
         }
 
         // Wait for the full streams concurrently. Routes may change meanwhile.
@@ -462,10 +483,10 @@ impl PeerPublisher for Forwarder {
                 async move { (index, sending.await) }
             });
             for (index, queued) in join_all(sends).await {
-                sent[index] = queued;
+                receipts[index] = queued;
             }
 
-            self.send_to_new_routes(&message, &items, &local, routes_version, guard, peers, sent).await
+            self.send_to_new_routes(&message, &items, &local, routes_version, guard, peers, receipts).await
         }))
     }
 
@@ -478,13 +499,13 @@ fn count_full_queue_drop() {
     metrics::counter!("rollcall_messages_dropped_total", "reason" => "peer_queue_full").increment(1);
 }
 
-/// Builds the pending acknowledgements for a message. An entry of `sent` is `None` if that peer is no longer live.
-fn pending_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingReceipt>>) -> PendingAcks {
-    PendingAcks { nodes: peers.len(), acks: Box::pin(collect_acks(peers, sent)) }
+/// Builds the pending acknowledgements for a message. An entry of `receipts` is `None` if that peer is no longer live.
+fn pending_acks(peers: Vec<(NodeId, NodeDelivery)>, receipts: Vec<Option<PendingReceipt>>) -> PendingAcks {
+    PendingAcks { nodes: peers.len(), acks: Box::pin(collect_acks(peers, receipts)) }
 }
 
 /// Waits until every peer has responded or is no longer live.
-async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingReceipt>>) -> PeerAcks {
+async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, receipts: Vec<Option<PendingReceipt>>) -> PeerAcks {
     let mut unserved = Vec::new();
     let mut rejected = false;
     let mut unmatched = !peers.is_empty();
@@ -492,9 +513,10 @@ async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Pendi
         return PeerAcks::default();
     }
 
-    for ((peer, recipients), sent) in peers.into_iter().zip(sent) {
-        let receipt = match sent {
-            Some(sent) => sent.wait_for_receipt().await,
+    for ((peer, recipients), pending_receipt) in peers.into_iter().zip(receipts) {
+        // `receipt` is `None` if the peer is no longer live.
+        let receipt = match pending_receipt {
+            Some(pending_receipt) => pending_receipt.wait_for_receipt().await,
             None => None,
         };
 
@@ -504,6 +526,7 @@ async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Pendi
         let response = receipt.map(|(response, _)| response);
         rejected |= response.as_ref().is_some_and(is_rejection);
 
+        // Collect the shared subscriptions that this peer has not served, so that the caller can try other members.
         let client_hash = recipients.client_hash;
         let failed = failed_groups(recipients, response.as_ref()).into_iter();
         let tried = || BTreeSet::from([Destination::Peer(peer)]);

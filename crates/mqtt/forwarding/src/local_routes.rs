@@ -1,4 +1,7 @@
 //! Encodes this node's routes for its peers: numbered changes, full snapshots split into parts, and digests.
+//!
+//! A *summary* is a configured filter that is announced in place of the filters that it covers. A subscription is
+//! *folded* if its filter contains the client id and is announced as a pattern, such as `devices/{id}/#`.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -71,6 +74,7 @@ impl LocalRoutes {
         let Some(required_sequence) = self.routes.widened_at(route) else { return false };
         let Some(acknowledged) = self.acknowledged else { return false };
 
+        // An acknowledgement counts only if it was requested after this incarnation's streams were open.
         acknowledged.peers > self.peers_version_at_start && acknowledged.sequence >= required_sequence
     }
 
@@ -83,15 +87,18 @@ impl LocalRoutes {
     /// this node has a new incarnation, otherwise those that have a new one.
     pub(crate) fn set_live(&mut self, me: Incarnation, live: &BTreeMap<NodeId, Incarnation>) -> Vec<NodeId> {
         self.outdate_acks();
-        let begins = me > self.incarnation;
-        if begins {
+        let is_new_incarnation = me > self.incarnation;
+        if is_new_incarnation {
             self.incarnation = me;
             self.peers_version_at_start = self.peers_version;
             self.routes.begin_keeping_routes(me);
         }
 
-        let before = std::mem::replace(&mut self.live, live.clone());
-        live.iter().filter(|(node, now)| begins || before.get(node) != Some(now)).map(|(node, _)| *node).collect()
+        let previous = std::mem::replace(&mut self.live, live.clone());
+        live.iter()
+            .filter(|(node, current)| is_new_incarnation || previous.get(node) != Some(current))
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Adds a subscription; returns the change to announce, if any.

@@ -26,6 +26,8 @@ impl StreamReceiver {
         StreamReceiver { delivery, routes, received: counter!(MESSAGES_RECEIVED) }
     }
 
+    /// Decodes a message and delivers it to this node's subscribers. `waited` is the time that it spent in the sender's
+    /// queue, and `age` also includes the time in transit.
     fn deliver(
         &self,
         from: NodeId,
@@ -45,16 +47,19 @@ impl StreamReceiver {
 
         // If delivery failed, report the failure instead of a backpressure delay. Redirecting the message to another
         // node already slows the publisher.
+        if !unserved.is_empty() || rejected {
+            return ItemOutcome::Response(stream_items::encode_not_served(recipients, &unserved, rejected));
+        }
+
         match ack_delay {
-            _ if !unserved.is_empty() || rejected => {
-                ItemOutcome::Response(stream_items::encode_not_served(recipients, &unserved, rejected))
-            }
             Some(ack_delay) => ItemOutcome::Throttled(ack_delay),
             None if unmatched => ItemOutcome::Response(stream_items::encode_unmatched()),
             None => ItemOutcome::Accepted,
         }
     }
 
+    /// Delivers a message whose item selects the subscribers that this node must serve. `common` has the fields that
+    /// every stream item carries.
     fn deliver_partial(
         &self,
         from: NodeId,
@@ -63,11 +68,11 @@ impl StreamReceiver {
         waited: Duration,
         age: Duration,
     ) -> ItemOutcome {
-        let texts = |texts: Vec<String>| texts.into_iter().map(Arc::from).collect();
+        let to_keys = |keys: Vec<String>| keys.into_iter().map(Arc::from).collect();
         let recipients = NodeDelivery {
             plain: partial.plain,
-            groups: texts(partial.groups),
-            except: partial.other_groups.then(|| texts(partial.except)),
+            groups: to_keys(partial.groups),
+            except: if partial.other_groups { Some(to_keys(partial.except)) } else { None },
             client_hash: partial.client_hash,
             id: partial.id,
             ..common
@@ -83,15 +88,18 @@ impl StreamItemHandler for StreamReceiver {
     }
 
     fn handle_item(&self, from: NodeId, item: Bytes, waited: Duration, in_flight: Duration) -> ItemOutcome {
+        // The sender uses an empty item to wait until its earlier items are acknowledged.
         if item.is_empty() {
             return ItemOutcome::Accepted;
         }
+
         let StreamItem { item, publisher, tentative, will_incarnation } = match StreamItem::decode(item) {
             Ok(decoded) => decoded,
             Err(error) => return drop_undecodable(from, &error),
         };
 
         // A node that was fenced may resume and send a will that another node has already published in its place.
+        // `will_incarnation` is 0 unless the item is such a will.
         if will_incarnation > 0
             && self.routes.remote.read().has_ended(from, Incarnation(will_incarnation))
             && !Mutant::FencedWillDelivered.is_on()

@@ -3,6 +3,9 @@
 //! A node acknowledges a peer's routes only when it can forward messages along them, that is, once it knows that the
 //! peer is live. A node that starts a new incarnation invalidates the routes it received earlier, because peers did not
 //! wait for its acknowledgements while it was considered dead.
+//!
+//! A `plain` subscriber is a non-shared one. The `groups` of a match or a delivery are the keys of shared
+//! subscriptions, and are unrelated to inbox groups.
 
 use crate::member_choice;
 use rollcall_contracts::{FanOut, NodeDelivery, UnservedGroup, WillRecipients, mutants::Mutant};
@@ -123,7 +126,7 @@ impl RemoteRoutes {
     /// each shared subscription with remote members. A peer whose routes are unknown receives every message, but must
     /// skip the shared subscriptions that are served elsewhere.
     pub(crate) fn fan_out(&self, matches: &RouteMatches, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
-        let member = || match self.strategy {
+        let pick_member = || match self.strategy {
             Strategy::RoundRobin => MemberChoice::RoundRobin,
             Strategy::Random => MemberChoice::ByHash(rand::random()),
             Strategy::HashOfClient => MemberChoice::ByHash(client_hash),
@@ -131,8 +134,9 @@ impl RemoteRoutes {
 
         let preferred_turn = Cell::new(None);
         let choose = |group: &str| self.choose_by_load(group, qos, client_hash, &preferred_turn);
-        let mut plan = self.fan_out_with(matches, topic, qos, client_hash, choose, member);
+        let mut plan = self.fan_out_with(matches, topic, qos, client_hash, choose, pick_member);
 
+        // If the destination was chosen by load, the inbox groups should prefer the same members.
         if let Some(turn) = preferred_turn.get() {
             self.steer_inboxes(&mut plan.inboxes, turn);
         }
@@ -153,12 +157,16 @@ impl RemoteRoutes {
         }
 
         let destinations = self.routes.destinations(key)?;
+
+        // The members' loads are requested only for shared subscriptions that are in use.
         if destinations.mark_used() {
             self.share_used.notify_one();
         }
 
         let group = destinations.for_qos(qos);
         let random = if self.strategy == Strategy::Random { rand::random() } else { 0 };
+
+        // A preference is computed from the members' loads. `turn` selects one of the preferred destinations.
         if destinations.preference().is_some() {
             let turn = if self.strategy == Strategy::Random { random } else { group.next_turn() };
             if let Some(destination) = destinations.choose_preferred(qos, turn) {
@@ -201,19 +209,19 @@ impl RemoteRoutes {
         me: NodeId,
     ) -> FanOut {
         let affinity = Affinity::of(client_id.as_str());
-        let member = || MemberChoice::ByHash(hash_of_client(client_id.as_str()));
+        let pick_member = || MemberChoice::ByHash(hash_of_client(client_id.as_str()));
         self.fan_out_with(
             matches,
             topic,
             QoS::AtLeastOnce,
             0,
             |group| self.routes.choose_by_affinity(group, affinity, me),
-            member,
+            pick_member,
         )
     }
 
     /// Builds the plan from the matching routes. `choose` selects the destination of a shared subscription, and
-    /// `member` how an inbox group selects among its members.
+    /// `pick_member` how an inbox group selects among its members.
     fn fan_out_with(
         &self,
         matches: &RouteMatches,
@@ -221,7 +229,7 @@ impl RemoteRoutes {
         qos: QoS,
         client_hash: u64,
         choose: impl Fn(&str) -> Option<Destination>,
-        member: impl Fn() -> MemberChoice,
+        pick_member: impl Fn() -> MemberChoice,
     ) -> FanOut {
         let has_inboxes = !matches.inboxes.is_empty() || !matches.inbox_conditions.is_empty();
         if matches.nodes.is_empty() && matches.groups.is_empty() && !has_inboxes {
@@ -230,7 +238,7 @@ impl RemoteRoutes {
 
         // Every node and inbox group with a non-shared subscriber gets the message.
         let mut local = NodeDelivery { client_hash, ..NodeDelivery::all_subscribers() };
-        // Not a map, whose first node is large enough to take the allocator's slow path for every message.
+        // The lists are sorted vectors, because a `BTreeMap` would need a large, slow allocation for every message.
         let mut peers: Vec<_> = matches.nodes.iter().map(|node| (*node, NodeDelivery::plain())).collect();
         let plain = |group: &InboxGroup| (*group, Recipients { plain: true, ..Recipients::default() });
         let mut inboxes: Vec<_> = matches.inboxes.iter().map(plain).collect();
@@ -254,7 +262,7 @@ impl RemoteRoutes {
                     local.except.get_or_insert_default().push(group.clone());
                     let recipients = recipients_entry(&mut inboxes, inbox_group);
                     recipients.shared.push(group.clone());
-                    recipients.choice = member();
+                    recipients.choice = pick_member();
                 }
                 None => {}
             }
@@ -285,7 +293,7 @@ impl RemoteRoutes {
         // Every route of a node matches QoS 0, and every route of an inbox group matches QoS 1.
         let direct = self.routes.matching_routes_unresolved(topic, QoS::AtMostOnce);
         let queued = self.routes.matching_routes_unresolved(topic, QoS::AtLeastOnce);
-        let of_others = direct.patterns.into_iter().filter(|pattern| pattern.client_id != *client_id);
+        let patterns_of_others = direct.patterns.into_iter().filter(|pattern| pattern.client_id != *client_id);
         let conditional = queued.inbox_conditions.into_keys().map(|(group, _)| group);
 
         // A persistent member gets a QoS 0 will from its node, where a message from its inbox could overtake it.
@@ -300,7 +308,7 @@ impl RemoteRoutes {
             .filter_map(|(to, _)| if let Destination::Peer(node) = to { Some(node) } else { None });
 
         WillRecipients {
-            nodes: of_others.flat_map(|pattern| pattern.nodes).chain(direct.nodes).chain(members).collect(),
+            nodes: patterns_of_others.flat_map(|pattern| pattern.nodes).chain(direct.nodes).chain(members).collect(),
             inboxes: conditional.chain(queued.inboxes).collect(),
             pattern_inboxes: queued.patterns.into_iter().map(|pattern| (pattern.client_id, pattern.inboxes)).collect(),
         }
@@ -340,8 +348,10 @@ impl RemoteRoutes {
             *parts = PartialSnapshot::default();
         }
 
-        let fits = received.part == parts.next_part && parts.routes.len() + received.routes.len() <= ROUTES_OF_PEER_MAX;
-        if !fits {
+        // The parts must arrive in order, and stay within the limit on routes.
+        let is_acceptable =
+            received.part == parts.next_part && parts.routes.len() + received.routes.len() <= ROUTES_OF_PEER_MAX;
+        if !is_acceptable {
             // Drop the incomplete snapshot. A peer whose routes are unknown receives every message.
             self.partial_snapshots.remove(&from);
             return ItemOutcome::Accepted;

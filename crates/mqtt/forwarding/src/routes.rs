@@ -72,7 +72,12 @@ impl Routes {
         let mut matches = matching_routes(&remote, topic, qos);
         if !matches.patterns.is_empty() {
             let matches = Rc::make_mut(&mut matches);
-            matches.patterns.iter_mut().all(narrow).then_some(())?;
+            let are_all_located = matches.patterns.iter_mut().all(narrow);
+            if !are_all_located {
+                return None;
+            }
+
+            // Add the destinations that remain in the narrowed pattern matches.
             matches.include_all_announcers();
         }
 
@@ -89,13 +94,16 @@ impl Routes {
 
     fn update_remote(&self, update: impl FnOnce(&mut RemoteRoutes) -> ItemOutcome) -> ItemOutcome {
         let mut remote = self.remote.write();
-        let taken = update(&mut remote);
+        let outcome = update(&mut remote);
         self.version.fetch_add(1, Ordering::SeqCst);
-        taken
+        outcome
     }
 }
 
-/// Patterns and conditions are resolved for each message, and copying them would cost as much as finding them.
+/// Returns the routes that match the topic, from this thread's cache if possible.
+///
+/// Matches with patterns or conditions are not cached. Each message modifies them, and copying them for that would cost
+/// as much as finding them again.
 fn matching_routes(remote: &Versioned<RemoteRoutes>, topic: &str, qos: QoS) -> Rc<RouteMatches> {
     let key = Key::new(topic, qos as u64, remote.generation());
     MATCHES.with(|cache| cache.get(&key)).unwrap_or_else(|| {

@@ -44,24 +44,24 @@ impl EncodedMessage {
     /// Returns the bytes to forward to one peer: the message, and which of the peer's subscribers receive it.
     pub(crate) fn item_for(&self, recipients: &NodeDelivery) -> Bytes {
         // Most messages go to all non-shared subscribers of the peer, and to no others.
-        if matches!(
+        let has_default_fields = matches!(
             recipients,
             NodeDelivery { plain: true, except: None, client_hash: 0, id: 0, will_incarnation: None, .. }
-        ) && recipients.groups.is_empty()
-        {
+        );
+        if has_default_fields && recipients.groups.is_empty() {
             if self.message.len() <= COPIED_BYTES_MAX {
                 return self.plain_item();
             }
             return self.shared_item.get_or_init(|| self.plain_item()).clone();
         }
 
-        let texts = |texts: &[Arc<str>]| texts.iter().map(|text| text.as_ref().to_owned()).collect();
+        let to_strings = |keys: &[Arc<str>]| keys.iter().map(|key| key.as_ref().to_owned()).collect();
         let partial = PartialMessage {
             message: Bytes::copy_from_slice(&self.message),
             plain: recipients.plain,
-            groups: texts(&recipients.groups),
+            groups: to_strings(&recipients.groups),
             other_groups: recipients.except.is_some(),
-            except: texts(recipients.except.as_deref().unwrap_or_default()),
+            except: to_strings(recipients.except.as_deref().unwrap_or_default()),
             client_hash: recipients.client_hash,
             id: recipients.id,
         };
@@ -74,11 +74,13 @@ impl EncodedMessage {
         )
     }
 
-    /// Encodes the item for a peer that has only non-shared subscribers. A [`StreamItem`] would allocate each field first.
+    /// Encodes the item for a peer that has only non-shared subscribers. It writes the protobuf encoding directly,
+    /// because building a [`StreamItem`] would allocate each field first.
     fn plain_item(&self) -> Bytes {
         let fields = [(MESSAGE_KEY, self.message.as_slice()), (PUBLISHER_KEY, self.publisher())];
         let fields = fields.iter().filter(|(_, value)| !value.is_empty());
         let flag: &[u8] = if self.tentative { &[TENTATIVE_KEY, 1] } else { &[] };
+        // A field consists of a one-byte key, the length of its value, and the value.
         let sizes = fields.clone().map(|(_, value)| 1 + prost::length_delimiter_len(value.len()) + value.len());
 
         // Spare capacity would cost `Bytes` another allocation.

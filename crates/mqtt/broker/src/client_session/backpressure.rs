@@ -102,8 +102,8 @@ impl Congestion {
     }
 
     pub(super) fn is_stalled_for(&self, bound: Duration, now: BootTime) -> bool {
-        let idle = now.since(BootTime(self.last_sent_ms.load(Ordering::Relaxed)));
-        u128::from(idle) >= bound.as_millis()
+        let idle_ms = now.since(BootTime(self.last_sent_ms.load(Ordering::Relaxed)));
+        u128::from(idle_ms) >= bound.as_millis()
     }
 
     /// Returns true if the session has stalled for too long to delay acknowledgements. It then stays stuck until the
@@ -116,11 +116,11 @@ impl Congestion {
         self.is_stuck.load(Ordering::Relaxed)
     }
 
-    /// Waits until the congestion ends. Unless `events` is set, also returns when the session becomes stuck.
-    async fn wait_for_end(&self, events: bool) {
+    /// Waits until the congestion ends. Unless `is_for_events` is set, also returns when the session becomes stuck.
+    async fn wait_for_end(&self, is_for_events: bool) {
         tokio::select! {
             () = self.relieved.cancelled() => {}
-            () = self.stuck.cancelled(), if !events => {}
+            () = self.stuck.cancelled(), if !is_for_events => {}
         }
     }
 }
@@ -231,6 +231,7 @@ impl Backpressure {
 
                 // Boxed to keep the future small when it does not have to wait.
                 if Box::pin(timeout_at(deadline, congestion.wait_for_end(self.is_for_events))).await.is_err() {
+                    // The wait timed out. `is_stuck` is called for its side effect: it marks a stalled session.
                     congestion.exclude_pause(&*lease);
                     congestion.is_stuck(lease.now(), &metrics);
                 }

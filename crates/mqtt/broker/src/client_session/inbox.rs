@@ -1,8 +1,13 @@
 //! The local side of a session whose QoS 1 and 2 messages are stored in a replicated inbox. The local session lasts for
 //! one connection and buffers only the messages that are about to be sent.
+//!
+//! QoS 0 messages bypass the inbox, so they could overtake messages in it. A *barrier* prevents that: QoS 0 messages
+//! that are queued after it wait for the messages that the inbox had at that time. A barrier is *resolved* once the
+//! inbox's end position has been looked up. A *copy* is a retained message that was copied into the inbox for a new
+//! subscription.
 
 use crate::client_session::{
-    ClientSession, Inner, end_congestion,
+    ClientSession, Inner, WITHOUT_QOS_0, end_congestion,
     inbox_link::{InboxLink, InboxWork},
 };
 use rollcall_inbox::{InboxReadRequest, Operation, Reader};
@@ -18,6 +23,11 @@ const READ_MESSAGES_MAX: u32 = 256;
 const READ_BYTES_MAX: u32 = 128 * 1024;
 /// Reading pauses while the messages that were read but not yet sent reach these limits.
 const READ_AHEAD: QueueLimits = QueueLimits { messages: 128, bytes: 64 * 1024 };
+
+/// Makes `update_state` wake the connection, because it may have something to send.
+const WAKE_CONNECTION: bool = true;
+/// Makes `update_state` leave the connection asleep.
+const DO_NOT_WAKE: bool = false;
 
 /// Tracks which work this session has requested from the tasks of its inbox group.
 #[derive(Default)]
@@ -89,20 +99,26 @@ impl Inner {
         let Some(cursor) = self.session.inbox() else { return InboxWork::default() };
         let reading = &mut self.inbox_read;
         let due = cursor.report_due();
+
+        // Request a read if the inbox may have messages and the session has space for them.
         let read = reading.may_have_more
             && !reading.read_requested
             && !reading.paused
-            && self.session.queue_usage(false).has_capacity(READ_AHEAD);
+            && self.session.queue_usage(WITHOUT_QOS_0).has_capacity(READ_AHEAD);
         reading.read_requested |= read;
 
-        let resolve =
-            std::mem::take(&mut reading.has_new_barrier) && !std::mem::replace(&mut reading.barrier_requested, true);
+        // Request a lookup of the inbox's end for a new barrier, unless one is already requested.
+        let resolve = reading.has_new_barrier && !reading.barrier_requested;
+        reading.has_new_barrier = false;
+        reading.barrier_requested |= resolve;
+
+        // Request a report only if it is more urgent than the one that is already requested.
         if due <= reading.report_requested {
             return InboxWork { read, resolve, ..InboxWork::default() };
         }
 
-        let before = std::mem::replace(&mut reading.report_requested, due);
-        InboxWork { read, resolve, report: before == ReportDue::Never, report_due: due }
+        let previous_request = std::mem::replace(&mut reading.report_requested, due);
+        InboxWork { read, resolve, report: previous_request == ReportDue::Never, report_due: due }
     }
 
     /// Keeps a QoS 0 message, which bypasses the inbox, behind the retained message that it replaces. That may be a
@@ -149,9 +165,9 @@ impl ClientSession {
     }
 
     #[inline]
-    pub(super) fn schedule_inbox_work(&self, needs: InboxWork) {
+    pub(super) fn schedule_inbox_work(&self, inbox_work: InboxWork) {
         if let Some(link) = &self.inbox {
-            link.schedule(needs);
+            link.schedule(inbox_work);
         }
     }
 
@@ -159,10 +175,10 @@ impl ClientSession {
     fn update_state<R>(&self, wakes_connection: bool, change: impl FnOnce(&mut Inner) -> R) -> R {
         let mut inner = self.inner.lock();
         let result = change(&mut inner);
-        let needs = inner.take_inbox_work();
+        let inbox_work = inner.take_inbox_work();
         let waker = inner.waker.take_if(|_| wakes_connection);
         drop(inner);
-        self.schedule_inbox_work(needs);
+        self.schedule_inbox_work(inbox_work);
 
         if let Some(waker) = waker {
             waker.wake();
@@ -190,17 +206,17 @@ impl ClientSession {
 
     /// Records that the inbox may have new messages, and schedules a read if possible.
     pub(crate) fn inbox_changed(&self) {
-        self.update_state(false, |inner| inner.inbox_read.may_have_more = true);
+        self.update_state(DO_NOT_WAKE, |inner| inner.inbox_read.may_have_more = true);
     }
 
     /// Pauses inbox reads while live messages are held back for a SUBACK.
     pub(crate) fn pause_reading(&self) {
-        self.update_state(false, |inner| inner.inbox_read.paused = inner.held_back.is_some());
+        self.update_state(DO_NOT_WAKE, |inner| inner.inbox_read.paused = inner.held_back.is_some());
     }
 
     pub(super) fn resume_reading(&self) {
         if self.has_inbox() {
-            self.update_state(false, |inner| inner.inbox_read.paused = false);
+            self.update_state(DO_NOT_WAKE, |inner| inner.inbox_read.paused = false);
         }
     }
 
@@ -216,13 +232,14 @@ impl ClientSession {
 
     /// Ends a read that returned no page, and schedules another one.
     pub(crate) fn retry_read(&self) {
-        self.update_state(false, |inner| {
-            (inner.inbox_read.may_have_more, inner.inbox_read.read_requested) = (true, false)
+        self.update_state(DO_NOT_WAKE, |inner| {
+            inner.inbox_read.may_have_more = true;
+            inner.inbox_read.read_requested = false;
         });
     }
 
     /// Queues a page read from the inbox. Returns false if the session has ended or reading is paused.
-    pub(crate) fn enqueue_page(&self, items: Vec<(u64, Option<Delivery>)>, next: u64, more: bool) -> bool {
+    pub(crate) fn enqueue_page(&self, items: Vec<(u64, Option<Delivery>)>, next: u64, has_more: bool) -> bool {
         // The connection measures its delay when it polls, so it must also see an empty page that ends a backlog.
         let wakes_connection = !items.is_empty() || self.inner.lock().inbox_read.is_behind;
         self.update_state(wakes_connection, |inner| {
@@ -232,12 +249,15 @@ impl ClientSession {
                 inner.inbox_read.paused |= held_back.has_any_topic(topics);
             }
 
-            let takes = !inner.ended && !inner.inbox_read.paused;
+            // A page that is not accepted is read again later.
+            let accepts_page = !inner.ended && !inner.inbox_read.paused;
             inner.inbox_read.read_requested = false;
-            inner.inbox_read.may_have_more |= more || !takes;
-            inner.inbox_read.is_behind = more;
+            inner.inbox_read.may_have_more |= has_more || !accepts_page;
+            inner.inbox_read.is_behind = has_more;
 
-            if takes {
+            if accepts_page {
+                // A message with the retain flag is either an expected copy, or a live message that makes the stored
+                // retained message of its topic outdated.
                 let mut has_copies = false;
                 let messages = items.iter().filter_map(|(_, delivery)| Some(&delivery.as_ref()?.message));
                 for message in messages.filter(|message| message.retain) {
@@ -254,7 +274,7 @@ impl ClientSession {
                 }
             }
 
-            takes
+            accepts_page
         })
     }
 
@@ -270,7 +290,7 @@ impl ClientSession {
     }
 
     pub(crate) fn report_committed(&self, report: &InboxProgressReport, is_bounded_by_count: bool) {
-        self.update_state(true, |inner| {
+        self.update_state(WAKE_CONNECTION, |inner| {
             inner.session.report_committed(report);
             if is_bounded_by_count {
                 inner.session.bound_unreported_by_count();
@@ -281,7 +301,7 @@ impl ClientSession {
     /// Makes later QoS 0 messages wait until the current contents of the inbox have been sent.
     pub(crate) fn place_barrier(&self) {
         if self.has_inbox() {
-            self.update_state(false, Inner::place_barrier);
+            self.update_state(DO_NOT_WAKE, Inner::place_barrier);
         }
     }
 
@@ -301,7 +321,7 @@ impl ClientSession {
     }
 
     pub(crate) fn end_copies<'t>(&self, not_copied: impl Iterator<Item = &'t str>) {
-        self.update_state(false, |inner| {
+        self.update_state(DO_NOT_WAKE, |inner| {
             let reading = &mut inner.inbox_read;
             let earlier = reading.copies.as_mut().and_then(|copies| copies.earlier_barriers.take());
             reading.has_new_barrier |= earlier != Some(inner.session.barriers_placed());
@@ -327,6 +347,8 @@ impl ClientSession {
     pub(crate) fn unordered_qos_0(&self, previous: Option<Unordered>) -> Option<Unordered> {
         self.inbox.as_ref()?;
         let inner = self.inner.lock();
+
+        // Find the number of barriers that must be resolved. Held-back messages must be released before that is known.
         let placed = match (previous, inner.held_back.as_ref().map(|held_back| held_back.since())) {
             _ if inner.ended => return None,
             (None, Some(since)) => return Some(Unordered::HeldBack(since)),
@@ -335,12 +357,12 @@ impl ClientSession {
             _ => inner.session.barriers_placed(),
         };
 
-        (inner.session.barriers_resolved() < placed).then_some(Unordered::BehindBarriers(placed))
+        if inner.session.barriers_resolved() < placed { Some(Unordered::BehindBarriers(placed)) } else { None }
     }
 
     /// Makes later QoS 0 messages wait for the inbox messages with a number below `end`.
     pub(crate) fn place_barrier_at(&self, end: u64) {
-        self.update_state(false, |inner| {
+        self.update_state(DO_NOT_WAKE, |inner| {
             inner.session.place_barrier();
             inner.session.resolve_barriers(inner.session.barriers_placed(), end);
         });
@@ -349,7 +371,7 @@ impl ClientSession {
     /// Starts a lookup of the inbox's end position. Returns how many `place_barrier` calls have been made so far; the
     /// lookup's result applies to all of them.
     pub(crate) fn begin_resolving_barriers(&self) -> u64 {
-        self.update_state(false, |inner| {
+        self.update_state(DO_NOT_WAKE, |inner| {
             inner.inbox_read.barrier_requested = false;
             let before_copies = inner.inbox_read.copies.as_ref().and_then(|copies| copies.earlier_barriers);
             before_copies.unwrap_or_else(|| inner.session.barriers_placed())
@@ -357,7 +379,7 @@ impl ClientSession {
     }
 
     pub(crate) fn resolve_barriers(&self, placed: u64, end: u64) {
-        self.update_state(true, |inner| {
+        self.update_state(WAKE_CONNECTION, |inner| {
             inner.session.resolve_barriers(placed, end);
             inner.inbox_read.may_have_more = true;
         });
@@ -379,9 +401,9 @@ impl ClientSession {
         inner.ended = true;
 
         let expiry_s = inner.session.expiry_s();
-        let spell = inner.congestion.take();
+        let congestion = inner.congestion.take();
         drop(inner);
-        end_congestion(spell);
+        end_congestion(congestion);
         Some(Operation::Detach { progress, sent_below, expiry_s })
     }
 }

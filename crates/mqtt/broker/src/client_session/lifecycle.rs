@@ -7,28 +7,31 @@ use std::sync::atomic::Ordering;
 
 impl ClientSession {
     /// Attaches a connection under its claim. Returns false if the session has ended.
-    pub(crate) fn attach(&self, holder: u64, epoch: Epoch, terms: AttachParams, now: BootTime) -> bool {
+    pub(crate) fn attach(&self, connection: u64, epoch: Epoch, params: AttachParams, now: BootTime) -> bool {
         let mut inner = self.inner.lock();
         if inner.ended {
             return false;
         }
 
-        if let Some(link) = self.inbox.as_ref().filter(|link| link.session != epoch) {
+        // `link.session` is the epoch of the connection that created the session. Any other connection resumes it.
+        if let Some(link) = &self.inbox
+            && link.session != epoch
+        {
             link.resumed_at.get_or_init(tokio::time::Instant::now);
         }
 
-        inner.claimed_expiry_s = terms.session_expiry_s;
-        inner.session.attach(terms);
-        inner.connection_number = Some(holder);
+        inner.claimed_expiry_s = params.session_expiry_s;
+        inner.session.attach(params);
+        inner.connection_number = Some(connection);
         inner.last_epoch = epoch;
         inner.waker = None;
         inner.progress_at = now;
 
-        let spell = inner.congestion.take();
+        let congestion = inner.congestion.take();
         self.connected.store(true, Ordering::Relaxed);
         self.memory_charged.store(inner.is_memory_charged(), Ordering::Relaxed);
         drop(inner);
-        end_congestion(spell);
+        end_congestion(congestion);
         true
     }
 
@@ -37,7 +40,7 @@ impl ClientSession {
     pub(crate) fn changed_expiry_s(&self) -> Option<u32> {
         let inner = self.inner.lock();
         let expiry_s = if inner.ended && !self.has_inbox() { 0 } else { inner.session.expiry_s() };
-        (expiry_s != inner.claimed_expiry_s).then_some(expiry_s)
+        if expiry_s == inner.claimed_expiry_s { None } else { Some(expiry_s) }
     }
 
     /// Returns true if the session has ended.
@@ -53,20 +56,20 @@ impl ClientSession {
         }
 
         self.detach_locked(&mut inner);
-        let spell = inner.congestion.take();
+        let congestion = inner.congestion.take();
         drop(inner);
 
-        end_congestion(spell);
+        end_congestion(congestion);
         true
     }
 
     /// Ends the session. Returns the shared subscription messages that must go to other members.
     pub(crate) fn end(&self) -> Vec<Delivery> {
         let mut inner = self.inner.lock();
-        let spell = inner.congestion.take();
+        let congestion = inner.congestion.take();
         let orphans = self.end_locked(&mut inner);
         drop(inner);
-        end_congestion(spell);
+        end_congestion(congestion);
         orphans
     }
 

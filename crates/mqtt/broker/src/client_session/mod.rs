@@ -4,6 +4,9 @@
 //! connection can no longer change anything.
 //!
 //! The session lock is held only for a few steps of the session state machine, and no other lock is acquired under it.
+//!
+//! A *live* message is one that was just published, as opposed to a retained message from the store. Live messages are
+//! *held back* while a new subscription waits for its retained messages. `inbox.rs` explains *barriers*.
 
 pub(crate) mod backpressure;
 pub(crate) mod bounds;
@@ -43,6 +46,11 @@ use std::{
 /// Once a connected client's queue reaches these limits, further messages count toward the node's queue memory limit.
 /// With a shorter queue, the client is assumed to keep up.
 const MEMORY_CHARGE_THRESHOLD: QueueLimits = QueueLimits { messages: 64, bytes: 64 * 1024 };
+
+/// Makes a queue's usage count all messages.
+const WITH_QOS_0: bool = true;
+/// Makes a queue's usage count only QoS 1 and 2 messages.
+const WITHOUT_QOS_0: bool = false;
 
 pub(crate) struct ClientSession {
     pub(crate) number: u64,
@@ -240,7 +248,10 @@ impl ClientSession {
     pub(crate) fn with_state<R>(&self, connection: u64, action: impl FnOnce(Option<&mut Session>) -> R) -> R {
         let mut inner = self.inner.lock();
         let is_attached = !inner.ended && inner.connection_number == Some(connection);
-        let result = action(is_attached.then_some(&mut inner.session));
+        let session = if is_attached { Some(&mut inner.session) } else { None };
+        let result = action(session);
+
+        // The action may have made an inbox read or a progress report necessary.
         let inbox_work = inner.take_inbox_work();
         drop(inner);
         self.schedule_inbox_work(inbox_work);
@@ -275,8 +286,9 @@ impl ClientSession {
 
         let congested = inner.check_congestion(params.bounds.nominal, params.congestion_check, now);
 
-        // Waking a connection that can send nothing new costs more than the delivery. But its poll also updates its load
-        // in a shared subscription, and starts the lookup for a new barrier.
+        // Waking the connection is expensive, so it is skipped if the connection cannot send anything new. There are
+        // two exceptions: the connection's poll updates its load in a shared subscription, and it requests the inbox
+        // position of a new barrier.
         let may_send_more = !is_blocked && result != OfferResult::Full;
         let needs_poll = may_send_more || is_shared || inner.inbox_read.has_new_barrier;
         let waker = if needs_poll { inner.waker.take() } else { None };
@@ -319,7 +331,7 @@ impl ClientSession {
         let inner = self.inner.lock();
         let Some(congestion) = &inner.congestion else { return 0 };
         if may_grow && inner.held_back.is_none() {
-            return QueueUsage { messages: 0, ..inner.session.queue_usage(false) }.pressure(congestion.limits);
+            return QueueUsage { messages: 0, ..inner.session.queue_usage(WITHOUT_QOS_0) }.pressure(congestion.limits);
         }
         inner.pressure(congestion.limits, CongestionCheck::ExcludingQos0)
     }
@@ -330,13 +342,13 @@ impl ClientSession {
 
     /// Returns the size of the queued QoS 1 and 2 messages.
     pub(crate) fn backlog(&self) -> QueueUsage {
-        self.inner.lock().session.queue_usage(false)
+        self.inner.lock().session.queue_usage(WITHOUT_QOS_0)
     }
 
     /// Returns the usage of the queue in memory. Its message count includes the unacknowledged ones.
     pub(crate) fn outstanding(&self) -> QueueUsage {
         let inner = self.inner.lock();
-        inner.session.queue_usage(true) + QueueUsage { messages: inner.session.in_flight_count(), bytes: 0 }
+        inner.session.queue_usage(WITH_QOS_0) + QueueUsage { messages: inner.session.in_flight_count(), bytes: 0 }
     }
 
     /// Polls for the next packet to send, if the caller has capacity for one. Counts in `stats` the expired messages
@@ -354,9 +366,9 @@ impl ClientSession {
             return Poll::Pending;
         }
 
-        // Take the next packet. The delay is tracked even if nothing can be sent.
         self.has_new_messages.store(false, Ordering::Relaxed);
 
+        // Take the next packet. The time that messages wait for this client is tracked even if nothing can be sent.
         let next = if has_capacity { inner.session.next_outgoing(now) } else { None };
         let has_unread = inner.inbox_read.is_behind;
         inner.session.track_delay(next.as_ref(), has_unread, now);
@@ -375,14 +387,17 @@ impl ClientSession {
             }
         }
 
+        // Nothing can be sent. An empty queue no longer counts toward the node's queue memory.
         if inner.short_queue_charge.is_some() && !inner.session.has_queued_messages() {
             inner.short_queue_charge = None;
         }
 
+        // Register the connection to be woken by the next delivery.
         match &mut inner.waker {
             Some(waker) => waker.clone_from(cx.waker()),
             empty => *empty = Some(cx.waker().clone()),
         }
+
         let inbox_work = inner.take_inbox_work();
         drop(inner);
         self.schedule_inbox_work(inbox_work);
@@ -429,7 +444,7 @@ impl ClientSession {
 
     /// Returns true if a QoS 1 or 2 message of this size would be dropped.
     pub(crate) fn is_full(&self, bytes: usize, limits: QueueLimits) -> bool {
-        let waiting = self.inner.lock().session.queue_usage(false);
+        let waiting = self.inner.lock().session.queue_usage(WITHOUT_QOS_0);
         waiting.messages >= limits.messages || (waiting.messages > 0 && waiting.bytes + bytes > limits.bytes)
     }
 
@@ -447,14 +462,16 @@ impl ClientSession {
 }
 
 impl Inner {
-    /// Returns true if a connected client's queue is long, and then counts its first deliveries toward the queue memory
-    /// too. They have woken the connection, which now waits for its socket or for an acknowledgement.
+    /// Returns true if a connected client's queue is long. The earlier deliveries have already woken the connection, so
+    /// it must be blocked on its socket or on an acknowledgement.
+    ///
+    /// Those deliveries were not counted toward the node's queue memory while the queue was short. This counts them.
     #[inline]
     fn charge_if_blocked(&mut self, delivery: &Delivery) -> bool {
         let Some(charge) = &delivery.memory_charge else { return false };
 
         let short_length = MEMORY_CHARGE_THRESHOLD.messages;
-        if self.session.online_queue_usage(true).messages < short_length {
+        if self.session.online_queue_usage(WITH_QOS_0).messages < short_length {
             return false;
         }
 
@@ -467,6 +484,7 @@ impl Inner {
     fn offer_live(&mut self, delivery: Delivery, params: OfferParams, now: BootTime) -> (OfferResult, usize, bool) {
         let is_memory_full = !params.memory.is_low() && !self.may_grow(params);
         let max = params.bounds.max();
+        // Without memory, the queue's current usage becomes its limit.
         let limits_at = |usage| if is_memory_full { max.capped_at(usage) } else { max };
 
         // Events are never retained, so they need not wait for retained messages.
@@ -477,11 +495,12 @@ impl Inner {
 
             // The session's queue and the delayed live messages share one limit, so that all delayed messages fit when
             // they move to the queue.
-            let limits = limits_at(held_back.usage(true)).remaining_after(self.session.queue_usage(false));
+            let limits =
+                limits_at(held_back.usage(WITH_QOS_0)).remaining_after(self.session.queue_usage(WITHOUT_QOS_0));
             return (held_back.offer(delivery, limits), dropped, is_memory_full);
         }
 
-        let limits = limits_at(self.session.queue_usage(true));
+        let limits = limits_at(self.session.queue_usage(WITH_QOS_0));
         let dropped = if params.drops_oldest { self.session.drop_oldest_for(&delivery, limits) } else { 0 };
         (self.queue_live(delivery, limits, now), dropped, is_memory_full)
     }
@@ -490,7 +509,7 @@ impl Inner {
     fn may_grow(&self, params: OfferParams) -> bool {
         let is_long = self.waiting_usage().messages >= params.bounds.nominal.messages;
 
-        // While live messages wait for retained ones, it is the broker that makes no progress.
+        // While live messages are held back, the client is waiting for the broker, so it does not count as stalled.
         let awaits_client = self.connection_number.is_some() && self.held_back.is_none();
         let is_stalled = awaits_client && self.progress_at < params.stalled_before;
 
@@ -534,11 +553,11 @@ impl Inner {
     #[inline]
     fn waiting_usage(&self) -> QueueUsage {
         let usage = self.session.unsent_usage();
-        self.held_back.as_ref().map_or(usage, |held_back| usage + held_back.usage(true))
+        self.held_back.as_ref().map_or(usage, |held_back| usage + held_back.usage(WITH_QOS_0))
     }
 
     fn has_held_back_messages(&self) -> bool {
-        self.held_back.as_ref().is_some_and(|held_back| held_back.usage(true).messages > 0)
+        self.held_back.as_ref().is_some_and(|held_back| held_back.usage(WITH_QOS_0).messages > 0)
     }
 
     fn is_memory_charged(&self) -> bool {

@@ -29,35 +29,41 @@ impl DeliveryTarget for LocalDelivery {
     }
 
     fn deliver_forwarded(&self, message: Arc<Message>, part: &NodeDelivery, age: Duration) -> LocalDeliveryOutcome {
+        // A message without recipients is a marker that announces a will. A rejection makes the sender repeat it.
         if *part == NodeDelivery::none() {
             let rejected = !self.place_barriers(&message);
             return LocalDeliveryOutcome { rejected, ..LocalDeliveryOutcome::default() };
         }
 
-        let mut slow = Backpressure::default();
+        let mut backpressure = Backpressure::default();
         let publisher = part.publisher.as_ref();
         let mut matches =
             self.subscriptions.matching_sessions(&message, &MessageFields::inline(&message, publisher), None, part);
 
+        // Skip the sessions that moved here while the message was in transit, and may already have it.
         if !age.is_zero() && !Mutant::ForwardingDelayIgnored.is_on() {
             matches.sessions.retain(|one| !may_have_received(one, age));
             matches.undecided.retain(|(one, _)| !may_have_received(one, age));
         }
 
-        let DeliverySummary { matched, unserved } = self.deliver_matches(&message, matches, part, &mut slow);
-        let (named, others): (Vec<_>, Vec<_>) = unserved.into_iter().partition(|group| part.groups.contains(group));
+        let DeliverySummary { matched, unserved } = self.deliver_matches(&message, matches, part, &mut backpressure);
+        let (listed, not_listed): (Vec<_>, Vec<_>) =
+            unserved.into_iter().partition(|group| part.groups.contains(group));
 
         // The sending node can retry only the shared subscriptions that it listed in its request, so the message counts
         // as dropped for the others.
-        others.iter().for_each(|_| self.metrics.record_dropped(DropReason::NoMember));
+        not_listed.iter().for_each(|_| self.metrics.record_dropped(DropReason::NoMember));
 
-        let ack_delay = slow.remote_ack_delay().max(self.deferral_backpressure(publisher).map(|_| DEFERRED_ACK_DELAY));
+        // A delayed acknowledgement slows the publisher down. The longer of the two delays applies.
+        let slow_consumer_delay = backpressure.remote_ack_delay();
+        let deferral_delay = self.deferral_backpressure(publisher).map(|_| DEFERRED_ACK_DELAY);
+        let ack_delay = slow_consumer_delay.max(deferral_delay);
         if ack_delay.is_some() {
             self.metrics.acknowledgements_delayed.increment(1);
         }
 
         let unmatched = part.is_tentative && !matched;
-        LocalDeliveryOutcome { unserved: named, ack_delay, rejected: slow.is_rejected(), unmatched }
+        LocalDeliveryOutcome { unserved: listed, ack_delay, rejected: backpressure.is_rejected(), unmatched }
     }
 }
 

@@ -1,4 +1,9 @@
 //! Delivers messages to the queues of this node's sessions.
+//!
+//! * A `group` in this module is the key of a shared subscription. The subscription is *unserved* if no local member
+//!   accepted the message.
+//! * A match is *undecided* if its `$where` condition is not evaluated yet. The delivery is then *deferred*.
+//! * An *event* is a message that the broker itself publishes on an event topic.
 
 pub(crate) mod batch_scope;
 mod deferred;
@@ -133,6 +138,8 @@ impl LocalDelivery {
         let matches =
             self.subscriptions.matching_sessions(marker, &IgnoreConditions, None, &NodeDelivery::plain()).sessions;
         let members = self.subscriptions.members_with_inbox(&marker.topic);
+
+        // A QoS 0 will does not go through an inbox, so it needs no barrier of its own.
         if marker.qos == QoS::AtMostOnce {
             let mut sessions = matches.iter().map(|matched| &matched.session).chain(&members);
             return !sessions.any(|session| session.may_be_overtaken(&marker.topic));
@@ -142,7 +149,7 @@ impl LocalDelivery {
             matched.session.place_barrier();
         }
 
-        // Only the inbox group knows which member has the will.
+        // Only the inbox group knows which member of a shared subscription gets the will, so all of them get a barrier.
         for member in members {
             member.place_barrier();
         }
@@ -153,7 +160,8 @@ impl LocalDelivery {
     /// Proposes a message for this session's inbox only. If the proposal queue is full, counts a drop and returns
     /// false.
     fn send_to_inbox(&self, session: &ClientSession, link: &InboxLink, delivery: Delivery) -> bool {
-        if link.group.log.wait_for_capacity(link.group.id).is_some() {
+        let is_queue_full = link.group.log.wait_for_capacity(link.group.id).is_some();
+        if is_queue_full {
             self.metrics.record_loss(session.loss(LossReason::QueueFull, delivery.qos), 1);
             return false;
         }
@@ -219,13 +227,14 @@ impl LocalDelivery {
         matches.undecided.retain(|(matched, _)| is_new(matched));
 
         // Deliver to the others. Those that read from an inbox are deduplicated there.
-        let all = matches.sessions.iter().chain(matches.undecided.iter().map(|(matched, _)| matched));
-        let direct = all.filter(|matched| !matched.session.reads_from_inbox(matched.qos));
+        let remaining = matches.sessions.iter().chain(matches.undecided.iter().map(|(matched, _)| matched));
+        let direct = remaining.filter(|matched| !matched.session.reads_from_inbox(matched.qos));
         let offered: Vec<_> = direct.map(|matched| (matched.group.clone(), matched.session.number)).collect();
         let mut summary = self.deliver_all(message, matches, recipients, backpressure);
         summary.unserved.retain(|shared| !recent.contains((recipients.id, Receiver::Shared(shared))));
 
-        // Remember who has accepted it. The whole node counts only if no session has rejected it.
+        // Remember who has accepted the message. If no session has rejected it, one entry for the whole node covers all
+        // non-shared subscribers. Otherwise each session that accepted it gets its own entry.
         for (shared, session) in &offered {
             let receiver = match shared {
                 Some(shared) if !summary.unserved.contains(shared) => Receiver::Shared(shared),
@@ -254,7 +263,8 @@ impl LocalDelivery {
             self.defer(message, recipients, (&mut sessions, undecided), backpressure);
         }
 
-        // A member may have unsubscribed since the publisher's node chose this node.
+        // The publisher's node chose this node for these shared subscriptions. Their last local member may have
+        // unsubscribed since then.
         let mut unserved = Vec::new();
         for group in &recipients.groups {
             if !sessions.iter().any(|session| session.group.as_ref() == Some(group)) {
@@ -300,16 +310,16 @@ impl LocalDelivery {
                 Some(_) => self.enqueue_shared(&session, delivery, recipients.client_hash, now, backpressure),
             };
 
-            // A second node may repeat a will, and at QoS 2 the repeat must be dropped. The QoS is checked too, because
-            // older nodes send QoS 0 wills with ids that may look like a will's.
+            // Two nodes may publish the same will, and at QoS 2 the second copy must be dropped. The id alone does not
+            // identify such a will, because nodes of older releases may use similar ids for QoS 0 wills.
             let is_queued = if is_will_id(recipients.id) && message.qos == QoS::ExactlyOnce {
                 let recipient = group.as_deref().map_or(Receiver::Session(session.number), Receiver::Shared);
                 self.recent_wills.lock().deliver_once((recipients.id, recipient), enqueue)
             } else {
                 enqueue()
             };
-            if !is_queued {
-                unserved.extend(group);
+            if !is_queued && let Some(group) = group {
+                unserved.push(group);
             }
         }
     }
@@ -330,7 +340,8 @@ impl LocalDelivery {
             return true;
         }
 
-        // A paused node has no share of the quota, and its backlog may use the quota that the pause left unused.
+        // After this node was paused, the messages of that time arrive in a burst. They are admitted even over the
+        // limit, because the node used no quota during the pause.
         let admitted = batch::charge(&*self.admission).is_ok() || self.lease.has_backlog_at(self.lease.now());
         if !admitted {
             self.metrics.record_dropped(DropReason::OverQuota);
@@ -350,11 +361,14 @@ impl LocalDelivery {
             self.metrics.record_dropped(DropReason::Filtered);
             return false;
         }
+
+        // A persistent session gets QoS 1 and 2 messages through its inbox.
         if let Some(link) = &session.inbox
             && delivery.qos > QoS::AtMostOnce
         {
             return self.send_to_inbox(session, link, delivery);
         }
+
         if !self.charge_delivery(delivery.qos) {
             self.traces.record(delivery.message.properties.trace_id(), &session.client_id, TraceEvent::OverQuota);
             self.record_missed_event(session, is_event(&delivery));
@@ -367,6 +381,7 @@ impl LocalDelivery {
             return true;
         }
 
+        // The message was not queued. Count the drop under its cause.
         if qos == QoS::AtMostOnce && !session.is_connected() {
             self.metrics.record_dropped(DropReason::ClientOffline);
         } else if session.has_ended() {
@@ -435,6 +450,7 @@ impl LocalDelivery {
         let is_event = is_event(&delivery);
         let trace_id = delivery.message.properties.trace_id();
 
+        // Only the queues of offline clients and long queues count toward the node's queue memory limit.
         let mut memory = MemoryLevel::default();
         let mut stalled_before = BootTime::default();
         if session.is_memory_charged() {
@@ -448,6 +464,7 @@ impl LocalDelivery {
         let congestion_check = backpressure.check_for_qos(qos);
         let params = OfferParams { bounds, memory, stalled_before, drops_oldest, congestion_check };
         let Ok(outcome) = session.deliver(delivery, params, now) else {
+            // The session has ended.
             self.traces.record(trace_id, &session.client_id, TraceEvent::ClientOffline);
             self.record_missed_event(session, is_event);
             return false;
@@ -470,6 +487,8 @@ impl LocalDelivery {
         let is_queued = matches!(event, TraceEvent::Queued);
         self.traces.record(trace_id, &session.client_id, event);
 
+        // Queuing may have dropped older messages: the oldest ones under the policy `drop_oldest`, or QoS 0 messages
+        // that were evicted to make space.
         if !is_queued || outcome.dropped_oldest + evicted > 0 {
             self.count_overflow(session, outcome.dropped_oldest, qos);
             self.count_overflow(session, evicted, QoS::AtMostOnce);
@@ -514,14 +533,18 @@ impl LocalDelivery {
         if !self.charge_delivery(delivery.qos) {
             return true;
         }
+
+        // A member with a full queue keeps its messages, because another member may have space.
+        let drops_oldest = false;
         let message = delivery.message.clone();
         let group = delivery.group.clone();
-        if self.enqueue(member, delivery, false, now, backpressure) {
+        if self.enqueue(member, delivery, drops_oldest, now, backpressure) {
             return true;
         }
 
         let Some(group) = group else { return false };
-        self.enqueue_for_member(&message, (&group, client_hash), 1, now, backpressure)
+        let members_tried = 1;
+        self.enqueue_for_member(&message, (&group, client_hash), members_tried, now, backpressure)
     }
 
     /// Queues a message for a local member of a shared subscription, after `tried` failed attempts. The message was
@@ -548,7 +571,8 @@ impl LocalDelivery {
                 group,
                 ..Delivery::new(message.clone(), qos.min(message.qos), now)
             };
-            if self.enqueue(&session, delivery, false, now, backpressure) {
+            let drops_oldest = false;
+            if self.enqueue(&session, delivery, drops_oldest, now, backpressure) {
                 return true;
             }
         }

@@ -22,8 +22,8 @@ pub(crate) const UNMATCHED: PublishOutcome = PublishOutcome::Accepted { matched:
 /// The outcome when a queue is found full after other subscribers may already have received the message.
 pub(crate) const REJECTED_LATE: PublishOutcome = PublishOutcome::QueueFull { may_have_happened: true };
 
-/// Fails a publish if this node's incarnation has ended, because the other nodes may have stopped routing to it. During
-/// a pause that is unknown, so the publish waits.
+/// Fails a publish if this node's incarnation has ended, because the other nodes may have stopped routing to it. While
+/// the node is paused, it does not know yet whether the incarnation will continue, so the publish waits to find out.
 pub(crate) async fn require_lease(qos: QoS, lease: &dyn LeaseGate, incarnation: Incarnation) -> DeliveryResult {
     if has_lease_for(qos, lease, incarnation) {
         return Ok(());
@@ -108,14 +108,18 @@ impl PublishProgress {
         self,
         others: impl Future<Output = DeliveryResult> + Send + 'static,
     ) -> PublishProgress {
-        self.after_dispatch(|published| {
-            let deliveries: BoxFuture<'static, DeliveryResult> = match published {
+        self.after_dispatch(|progress| {
+            let deliveries: BoxFuture<'static, DeliveryResult> = match progress {
+                // No subscriber has matched so far, so `others` alone decides the outcome.
                 PublishProgress::Complete(UNMATCHED) => Box::pin(others),
                 PublishProgress::Complete(first @ PublishOutcome::Accepted { .. }) => {
                     Box::pin(others.map(move |others| combine(first, others)))
                 }
-                PublishProgress::Pending(later) => Box::pin(async move { combine(later.await, others.await) }),
-                refused => return refused,
+                PublishProgress::Pending(first_outcome) => {
+                    Box::pin(async move { combine(first_outcome.await, others.await) })
+                }
+                // The publish has already failed.
+                failed => return failed,
             };
 
             PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
@@ -124,7 +128,7 @@ impl PublishProgress {
 
     /// Keeps `guard` until the outcome is known.
     pub(crate) fn holding(self, guard: impl Send + 'static) -> PublishProgress {
-        self.after_dispatch(|published| match published {
+        self.after_dispatch(|progress| match progress {
             PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries }) => {
                 let deliveries = Box::pin(deliveries.inspect(|_| drop(guard)));
                 PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries })
@@ -135,12 +139,12 @@ impl PublishProgress {
 
     /// Waits for the final outcome, without a timeout.
     pub async fn outcome(self) -> PublishOutcome {
-        let mut published = self;
+        let mut progress = self;
         loop {
-            published = match published {
-                PublishProgress::Complete(verdict) => return verdict,
-                PublishProgress::Pending(later) => return later.await,
-                PublishProgress::Preparing(first) => first.await,
+            progress = match progress {
+                PublishProgress::Complete(outcome) => return outcome,
+                PublishProgress::Pending(outcome_future) => return outcome_future.await,
+                PublishProgress::Preparing(preparation) => preparation.await,
             };
         }
     }
@@ -157,8 +161,10 @@ impl Future for PublishOutcomeFuture {
     type Output = PublishOutcome;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<PublishOutcome> {
-        let all = ready!(self.deliveries.as_mut().poll(cx));
-        Poll::Ready(all.err().unwrap_or(PublishOutcome::Accepted { matched: self.matched }))
+        match ready!(self.deliveries.as_mut().poll(cx)) {
+            Ok(()) => Poll::Ready(PublishOutcome::Accepted { matched: self.matched }),
+            Err(outcome) => Poll::Ready(outcome),
+        }
     }
 }
 

@@ -57,7 +57,10 @@ impl PublisherQueues {
 
     #[inline]
     fn inspect<T>(&self, publisher: Option<&ClientId>, look: impl FnOnce(&Queue) -> T) -> Option<T> {
-        (!self.is_empty()).then_some(())?;
+        if self.is_empty() {
+            return None;
+        }
+
         self.queues.lock().get(&publisher.cloned()).map(look)
     }
 
@@ -97,7 +100,8 @@ impl PublisherQueues {
         self.total_bytes.fetch_add(job.bytes, Ordering::AcqRel);
 
         if is_running {
-            return queue.waiting.push_back(job);
+            queue.waiting.push_back(job);
+            return;
         }
 
         drop(queues);
@@ -116,7 +120,7 @@ impl PublisherQueues {
         }
     }
 
-    /// Returns the publisher's next job.
+    /// Subtracts the size of a finished job, and returns the publisher's next job. Removes the queue if there is none.
     fn release(&self, publisher: &Option<ClientId>, bytes: usize) -> Option<Job> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(publisher)?;

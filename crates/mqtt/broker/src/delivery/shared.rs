@@ -2,7 +2,10 @@
 //! it.
 //!
 //! The publisher is acknowledged once a member has the message or all attempts have failed. Wills, events and messages
-//! left by an ended session have no waiting publisher, so they go through a bounded queue.
+//! left by an ended session have no waiting publisher, so they go through a bounded queue. They are called *orphans*.
+//!
+//! An `UnservedGroup` is the retry state of one message for one shared subscription: its `group` field is the
+//! subscription's key. An *inbox group* is something else: a Raft group that stores the queues of persistent sessions.
 
 use crate::{
     client_session::backpressure::Backpressure,
@@ -31,6 +34,13 @@ const ORPHANS_MAX: usize = 65_536;
 /// Maximum number of concurrent dispatches of shared subscription messages that have no waiting publisher, such as
 /// wills.
 const ORPHAN_CONCURRENCY: usize = 64;
+
+/// The client hash of a message whose publisher is unknown.
+const UNKNOWN_CLIENT_HASH: u64 = 0;
+/// The id of a message that its recipients need not deduplicate.
+const NO_DEDUP_ID: u64 = 0;
+/// The number of local members that were already tried, when none was.
+const NO_MEMBERS_TRIED: usize = 0;
 
 /// A shared subscription message that needs a member and has no waiting publisher.
 struct Orphan {
@@ -71,51 +81,59 @@ impl SharedDispatcher {
     /// Offers a message to the other members of a shared subscription. If all their queues are full, the configured
     /// policy for full queues applies.
     pub(crate) async fn redispatch(&self, message: &Arc<Message>, unserved: UnservedGroup) {
-        let group = unserved.group.clone();
+        let filter = unserved.group.clone();
         if !self.try_other_destinations(message, unserved).await {
-            self.send_to_full_inbox(message, &group).await;
+            self.send_to_full_inbox(message, &filter).await;
         }
     }
 
     /// Like [`Self::redispatch`], but the `reject` queue policy returns an error to the waiting publisher.
     pub(crate) async fn redispatch_or_reject(&self, message: &Arc<Message>, unserved: UnservedGroup) -> DeliveryResult {
-        let group = unserved.group.clone();
+        let filter = unserved.group.clone();
         if self.try_other_destinations(message, unserved).await {
             return Ok(());
         }
 
-        if self.config.queue_policy == QueuePolicy::Reject && !self.peers.member_destinations(&group).is_empty() {
+        // No member accepted the message. If the subscription still has members, their queues count as full.
+        if self.config.queue_policy == QueuePolicy::Reject && !self.peers.member_destinations(&filter).is_empty() {
             self.metrics.record_limit_hit("queue_full");
             return Err(REJECTED_LATE);
         }
 
-        self.send_to_full_inbox(message, &group).await;
+        self.send_to_full_inbox(message, &filter).await;
         Ok(())
     }
 
     /// Sends the message to a member's full inbox, so that the queue policy applies and the drop is attributed to a
     /// session.
     async fn send_to_full_inbox(&self, message: &Arc<Message>, filter: &Arc<str>) {
-        let mut among_inboxes =
-            UnservedGroup { group: filter.clone(), tried: self.non_inbox_destinations(filter), client_hash: 0 };
+        // Marking all nodes as already tried leaves only inbox groups to choose from.
+        let mut retry_state = UnservedGroup {
+            group: filter.clone(),
+            tried: self.non_inbox_destinations(filter),
+            client_hash: UNKNOWN_CLIENT_HASH,
+        };
         let mut reason = LossReason::ShareEnded;
         let is_guaranteed = self.has_persistent_member(filter);
 
-        while let Some(Destination::Inboxes(group)) = self.peers.choose_next_destination(&among_inboxes) {
-            match self.inboxes.offer_to_members(group, message, filter, MemberChoice::Overflow, 0).await {
-                Some(true) => return,
-                // The group's last member has just left.
-                Some(false) => {}
-                None => {
-                    reason = LossReason::NoMember;
-                    break;
-                }
+        while let Some(Destination::Inboxes(inbox_group)) = self.peers.choose_next_destination(&retry_state) {
+            let response =
+                self.inboxes.offer_to_members(inbox_group, message, filter, MemberChoice::Overflow, NO_DEDUP_ID).await;
+            let Some(is_accepted) = response else {
+                // The inbox group did not respond.
+                reason = LossReason::NoMember;
+                break;
+            };
+            if is_accepted {
+                return;
             }
 
-            among_inboxes.tried.insert(Destination::Inboxes(group));
+            // The subscription's last member in this inbox group has just left, so try the next inbox group.
+            retry_state.tried.insert(Destination::Inboxes(inbox_group));
         }
 
-        // An ended incarnation acknowledges nothing.
+        // The message is lost. If this node has lost its lease, the publisher gets no acknowledgement, so the loss
+        // breaks no delivery guarantee.
         let is_guaranteed = is_guaranteed && self.lease.current().is_some();
         self.metrics.record_loss(Loss::of_share(reason, filter).guaranteed_if(is_guaranteed), 1);
     }
@@ -135,11 +153,10 @@ impl SharedDispatcher {
     /// Offers the message to the remaining nodes and inbox groups that have members of the shared subscription. Returns
     /// false if none accepted it.
     pub(crate) async fn try_other_destinations(&self, message: &Arc<Message>, mut unserved: UnservedGroup) -> bool {
-        while unserved.tried.iter().filter(|destination| !matches!(destination, Destination::Inboxes(_))).count()
-            < NODE_ATTEMPTS_MAX
+        while nodes_tried(&unserved) < NODE_ATTEMPTS_MAX
             && let Some(destination) = self.peers.choose_next_destination(&unserved)
         {
-            if self.offer(message, &unserved, destination, 0).await {
+            if self.offer(message, &unserved, destination, NO_DEDUP_ID).await {
                 return true;
             }
             unserved.tried.insert(destination);
@@ -154,11 +171,16 @@ impl SharedDispatcher {
         let mut backpressure = Backpressure::default();
         let UnservedGroup { group, client_hash, .. } = unserved;
         match destination {
-            Destination::Local => {
-                self.delivery.enqueue_for_member(message, (group, *client_hash), 0, self.lease.now(), &mut backpressure)
-            }
-            Destination::Inboxes(inboxes) => {
-                self.inboxes.offer_to_members(inboxes, message, group, MemberChoice::RoundRobin, id).await == Some(true)
+            Destination::Local => self.delivery.enqueue_for_member(
+                message,
+                (group, *client_hash),
+                NO_MEMBERS_TRIED,
+                self.lease.now(),
+                &mut backpressure,
+            ),
+            Destination::Inboxes(inbox_group) => {
+                self.inboxes.offer_to_members(inbox_group, message, group, MemberChoice::RoundRobin, id).await
+                    == Some(true)
             }
             Destination::Peer(node) => {
                 let recipients =
@@ -184,9 +206,15 @@ impl SharedDispatcher {
         for orphan in orphans {
             if let Some(group) = orphan.group
                 && orphan.qos != QoS::AtMostOnce
-                && !self.delivery.enqueue_for_member(&orphan.message, (&group, 0), 0, now, &mut Backpressure::default())
+                && !self.delivery.enqueue_for_member(
+                    &orphan.message,
+                    (&group, UNKNOWN_CLIENT_HASH),
+                    NO_MEMBERS_TRIED,
+                    now,
+                    &mut Backpressure::default(),
+                )
             {
-                self.enqueue_orphan(&orphan.message, unserved_locally(group, 0));
+                self.enqueue_orphan(&orphan.message, unserved_locally(group, UNKNOWN_CLIENT_HASH));
             }
         }
     }
@@ -237,6 +265,11 @@ impl SharedDispatcher {
             }
         }
     }
+}
+
+/// Counts the nodes that were already offered the message. Inbox groups are not counted.
+fn nodes_tried(unserved: &UnservedGroup) -> usize {
+    unserved.tried.iter().filter(|destination| !matches!(destination, Destination::Inboxes(_))).count()
 }
 
 /// Returns the retry state for a shared subscription whose members on this node could not accept a message.

@@ -64,7 +64,7 @@ impl InboxReader {
     }
 
     async fn serve_group(self: Arc<Self>, readers: Arc<GroupReaders>) {
-        let read = async {
+        let read_loop = async {
             loop {
                 for attachments in readers.link.to_read.take().await.chunks(READ_BATCH) {
                     if !self.read_pages(&readers, readers.find(attachments)).await {
@@ -77,7 +77,7 @@ impl InboxReader {
 
         tokio::join!(
             readers.watch_changes(),
-            WhenWoken::new(read),
+            WhenWoken::new(read_loop),
             WhenWoken::new(self.report_progress(&readers)),
             WhenWoken::new(readers.resolve_barriers())
         );
@@ -85,20 +85,22 @@ impl InboxReader {
 
     /// Reads one page of messages from each session's inbox. Returns false if the inbox group did not respond.
     pub(crate) async fn read_pages(&self, readers: &GroupReaders, sessions: Vec<Arc<ClientSession>>) -> bool {
-        let begun = sessions.into_iter().filter_map(|session| Some((session.begin_read()?, session)));
-        let (asks, mut sessions): (Vec<_>, Vec<_>) = begun.unzip();
-        if asks.is_empty() {
+        // Pair each session with its read request. A session that has ended has none.
+        let started_reads = sessions.into_iter().filter_map(|session| Some((session.begin_read()?, session)));
+        let (requests, mut sessions): (Vec<_>, Vec<_>) = started_reads.unzip();
+        if requests.is_empty() {
             return true;
         }
 
         let link = &readers.link;
-        let pages = link.log.read(link.id, LogIndex(link.last_seen_index.load(Ordering::SeqCst)), asks).await;
-        let answered = pages.is_ok();
-        if !answered {
+        let pages = link.log.read(link.id, LogIndex(link.last_seen_index.load(Ordering::SeqCst)), requests).await;
+        let has_response = pages.is_ok();
+        if !has_response {
             // The first inbox in the batch may be the only cause of the failed read, so put it last for the retry.
             sessions.rotate_left(1);
         }
 
+        // The pages are in the order of the requests. After a failed read there are none, so every session retries.
         let mut pages = pages.into_iter().flatten();
         for session in sessions {
             match pages.next() {
@@ -107,65 +109,74 @@ impl InboxReader {
             }
         }
 
-        answered
+        has_response
     }
 
     fn deliver_page(&self, session: &Arc<ClientSession>, page: FetchedPage) {
         let Some(page) = page else { return self.sessions.handle_inbox_lost(session) };
 
         let now = self.lease.now();
-        let levels: Vec<_> = page.items.iter().filter(|item| item.message.is_some()).map(|item| item.qos).collect();
+        let qos_levels: Vec<_> = page.items.iter().filter(|item| item.message.is_some()).map(|item| item.qos).collect();
         let mut items: Vec<_> =
             page.items.into_iter().map(|item| (item.number, delivery_from_item(item, now))).collect();
         for delivery in items.iter_mut().filter_map(|(_, delivery)| delivery.as_mut()) {
             self.delivery.large_messages.share(delivery);
         }
 
+        // Count the messages toward the quota and the metrics only if the session has accepted the page.
         if session.enqueue_page(items, page.next, page.has_more) {
             self.delivery.in_batch(|_| {
-                for qos in levels {
+                for qos in qos_levels {
                     self.delivery.charge_delivery(qos);
                     self.metrics.record_sent(qos);
                 }
             });
         }
 
-        self.delivery.record_missed_event(session, session.record_missed_events(page.missed_events));
+        let has_missed_more = session.record_missed_events(page.missed_events);
+        self.delivery.record_missed_event(session, has_missed_more);
     }
 
+    /// Tells the inbox group how far each connection has delivered its messages, in rounds.
     async fn report_progress(&self, readers: &GroupReaders) {
         loop {
             let sessions = readers.find(&readers.link.to_report.take().await);
             let next_round = Instant::now() + REPORT_INTERVAL;
+
+            // Each entry is a session, its link to the inbox group, and its report.
             let reports = sessions
                 .iter()
                 .filter_map(|session| Some((session, session.inbox.as_deref()?, session.take_report()?)));
-
             let reports: Vec<_> = reports.collect();
-            let of_one_term = reports.chunk_by(|one, other| one.1.incarnation == other.1.incarnation);
-            let proposals = of_one_term.flat_map(|reports| reports.chunks(REPORT_BATCH)).map(|reports| {
-                let lines = reports.iter().map(|(_, link, report)| link.progress(report.clone())).collect();
-                (reports, reports[0].1.propose(Operation::Progress(lines)))
-            });
 
+            // An operation is proposed under one incarnation of this node, so a batch must not mix incarnations.
+            let by_incarnation = reports.chunk_by(|(_, one, _), (_, other, _)| one.incarnation == other.incarnation);
+            let proposals = by_incarnation.flat_map(|reports| reports.chunks(REPORT_BATCH)).map(|reports| {
+                let positions = reports.iter().map(|(_, link, report)| link.progress(report.clone())).collect();
+                let first_link = reports[0].1;
+                (reports, first_link.propose(Operation::Progress(positions)))
+            });
             let proposals: Vec<_> = proposals.collect();
+
             for (reports, proposed) in proposals {
-                // Any outcome other than the two below means that the serving term has ended, which also closes the
+                // Any outcome other than the two below means that the incarnation has ended, which also closes the
                 // reporting connections.
-                let (stale, is_bounded_by_count) = match proposed.await {
-                    Ok(Outcome::Reported(stale)) => (stale, false),
-                    Ok(Outcome::ReportedByCount(stale)) => (stale, true),
+                let (outdated_attachments, is_bounded_by_count) = match proposed.await {
+                    Ok(Outcome::Reported(outdated_attachments)) => (outdated_attachments, false),
+                    Ok(Outcome::ReportedByCount(outdated_attachments)) => (outdated_attachments, true),
                     _ => continue,
                 };
 
                 for (session, link, report) in reports {
-                    match stale.contains(&link.attachment) {
-                        true => self.sessions.handle_inbox_lost(session),
-                        false => session.report_committed(report, is_bounded_by_count),
+                    if outdated_attachments.contains(&link.attachment) {
+                        self.sessions.handle_inbox_lost(session);
+                    } else {
+                        session.report_committed(report, is_bounded_by_count);
                     }
                 }
             }
 
+            // Wait for the next round, unless a connection needs its report sooner.
             let _ = timeout_at(next_round, readers.link.report_now.notified()).await;
         }
     }

@@ -34,13 +34,14 @@ impl MessageTagger {
         MessageTagger { is_active: AtomicBool::new(false), state: Mutex::new((VecDeque::new(), last_id)) }
     }
 
-    pub(crate) fn start(&self, new: &[String], period: Duration) {
+    /// Tags the messages that match these filters during the next `period`.
+    pub(crate) fn start(&self, new_filters: &[String], period: Duration) {
         let (filters, _) = &mut *self.state.lock();
         let until = Instant::now() + period;
-        if filters.len() + new.len() > FILTERS_MAX {
+        if filters.len() + new_filters.len() > FILTERS_MAX {
             *filters = [(None, until)].into();
         } else {
-            filters.extend(new.iter().map(|filter| (Some(filter.clone()), until)));
+            filters.extend(new_filters.iter().map(|filter| (Some(filter.clone()), until)));
         }
 
         self.is_active.store(true, Ordering::Release);
@@ -62,12 +63,19 @@ impl MessageTagger {
         Some(Arc::new(tagged))
     }
 
+    /// Returns a new id if the topic matches a filter whose period has not ended.
     fn next_id(&self, topic: &str) -> Option<MessageId> {
         let (filters, last_id) = &mut *self.state.lock();
         let now = Instant::now();
         filters.retain(|(_, until)| *until > now);
         self.is_active.store(!filters.is_empty(), Ordering::Release);
-        filters.iter().find(|(filter, _)| filter.as_ref().is_none_or(|filter| may_overlap(filter, topic)))?;
+
+        let is_match =
+            filters.iter().any(|(filter, _)| filter.as_ref().is_none_or(|filter| may_overlap(filter, topic)));
+        if !is_match {
+            return None;
+        }
+
         *last_id = last_id.wrapping_add(1);
         Some(MessageId::new(0, 0, *last_id))
     }

@@ -24,7 +24,7 @@ impl Inboxes {
         Duration::from_millis(self.lease.lease_ms().saturating_mul(CHANGE_TIMEOUT_LEASES))
     }
 
-    /// Limits one phase of a subscription change. A pause of this node restarts the timeout.
+    /// Runs one phase of a subscription change with a timeout. A pause of this node restarts the timeout.
     pub(crate) fn limit_change<F: Future>(&self, phase: F) -> impl Future<Output = Result<F::Output, Elapsed>> {
         timeout_after_pause(&*self.lease, self.change_timeout(), phase)
     }
@@ -46,12 +46,12 @@ impl Inboxes {
     /// Resolves once the subscriptions are committed and every node with a lease knows them.
     pub(crate) fn subscribe(&self, link: &InboxLink, subscriptions: Vec<Subscription>) -> RoutePropagation {
         let proposed = link.propose(Operation::Subscribe(link.attachment, subscriptions));
-        let routes = self.subscriptions.route_announcer();
+        let announcer = self.subscriptions.route_announcer();
         let group = link.group.id;
         Box::pin(async move {
             let Ok(Outcome::Subscribed(index)) = proposed.await else { return false };
-            match routes {
-                Some(routes) => routes.wait_for_inbox_routes(group, index).await,
+            match announcer {
+                Some(announcer) => announcer.wait_for_inbox_routes(group, index).await,
                 None => true,
             }
         })
@@ -69,8 +69,10 @@ impl Inboxes {
         };
 
         let Some(InboxQueryResponse::HasSubscriptions(Some(index))) = response else { return false };
-        let Some(routes) = self.subscriptions.route_announcer() else { return true };
-        routes.wait_for_inbox_routes(group, index).await
+
+        // The inbox has the subscriptions. Wait until all nodes know the group's routes up to that log index.
+        let Some(announcer) = self.subscriptions.route_announcer() else { return true };
+        announcer.wait_for_inbox_routes(group, index).await
     }
 
     /// Finds the first of these inbox groups whose proposal queue is full, and returns a future that resolves when it
@@ -99,8 +101,8 @@ impl Inboxes {
         choice: MemberChoice,
         id: u64,
     ) -> Option<bool> {
-        if let Some(room) = self.wait_for_capacity([group].into_iter())
-            && timeout_after_pause(&*self.lease, CAPACITY_TIMEOUT, room).await.is_err()
+        if let Some(capacity_wait) = self.wait_for_capacity([group].into_iter())
+            && timeout_after_pause(&*self.lease, CAPACITY_TIMEOUT, capacity_wait).await.is_err()
         {
             return None;
         }

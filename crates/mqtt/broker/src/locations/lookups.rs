@@ -56,7 +56,7 @@ impl LookupQueue {
     pub(super) fn submit(&self, client_id: ClientId) -> Option<PendingLookup> {
         let is_bypassed = self.bypassed_until.lock().is_some_and(|until| Instant::now() < until);
         if is_bypassed || (Mutant::QueuedLookupsSkipped.is_on() && self.requests.capacity() < QUEUED_LOOKUPS_MAX) {
-            // This read detects the partition's recovery.
+            // The message does not wait, but a read is still queued, because its success ends the bypass.
             let _ = self.requests.try_send(LookupRequest { client_id, reply: None });
             Metrics::record_lookups("failed", 1);
             return None;
@@ -64,6 +64,8 @@ impl LookupQueue {
 
         let (reply, result) = oneshot::channel();
         let sent = self.requests.try_send(LookupRequest { client_id: client_id.clone(), reply: Some(reply) });
+
+        // If the queue is full, keep the request. `PendingLookup::finish` then waits for capacity.
         let unsent = sent.err().map(|rejected| (self.requests.clone(), rejected.into_inner()));
         Some(PendingLookup { client_id, result, unsent })
     }
@@ -130,35 +132,37 @@ impl LookupWorker {
             }
 
             let is_served = self.serve(&mut batch).await;
-            *self.queue.bypassed_until.lock() = (!is_served).then(|| Instant::now() + BYPASS_PERIOD);
+            *self.queue.bypassed_until.lock() = if is_served { None } else { Some(Instant::now() + BYPASS_PERIOD) };
             if !is_served {
-                // The queued lookups would wait for another deadline.
+                // Fail the queued lookups too, by dropping them. Otherwise each batch would wait for its own timeout.
                 batch.extend(std::iter::from_fn(|| self.requests.try_recv().ok()).take(QUEUED_LOOKUPS_MAX));
                 Metrics::record_lookups("failed", awaited_count(&batch));
             }
         }
     }
 
-    /// Returns false if the read failed.
+    /// Reads the locations of a batch of clients and replies to the requests. Returns false if the read failed.
     async fn serve(&mut self, batch: &mut [LookupRequest]) -> bool {
         if self.counting_since.is_none_or(|since| since.elapsed() >= COUNTING_PERIOD) {
             self.counts = HashMap::new();
             self.counting_since = Some(Instant::now());
         }
 
+        // Group the requests by client, so that each client is read once.
         batch.sort_unstable_by(|one, other| one.client_id.cmp(&other.client_id));
         let incarnation = self.lease.serving().unwrap_or_default();
         let awaited = awaited_count(batch);
-        let clients: Vec<_> = batch.chunk_by_mut(|one, other| one.client_id == other.client_id).collect();
+        let requests_by_client: Vec<_> = batch.chunk_by_mut(|one, other| one.client_id == other.client_id).collect();
 
         let mut ids = Vec::new();
         let mut versions = Vec::new();
-        for requests in &clients {
+        for requests in &requests_by_client {
             let client_id = &requests[0].client_id;
             if Mutant::LocationCachedWithoutWatch.is_on() {
                 self.cache.insert(client_id.clone(), incarnation);
             }
 
+            // Only a watched client has a cache version. The lookups of other clients count toward a watch.
             let version = self.cache.version(client_id, incarnation);
             if version.is_none() {
                 self.count(client_id, awaited_count(requests));
@@ -170,7 +174,7 @@ impl LookupWorker {
 
         let Some(locations) = self.read(&ids).await else { return false };
         Metrics::record_lookups("ok", awaited);
-        for ((requests, version), location) in clients.into_iter().zip(versions).zip(locations) {
+        for ((requests, version), location) in requests_by_client.into_iter().zip(versions).zip(locations) {
             if let Some(version) = version {
                 self.cache.store(&requests[0].client_id, version, location);
             }

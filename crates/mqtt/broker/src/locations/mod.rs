@@ -58,15 +58,15 @@ pub(crate) struct PendingLocations {
 impl Locator {
     pub(crate) fn new(resources: &Resources, cache: &Arc<LocationCache>) -> Arc<Self> {
         let partitions = resources.store.partition_count();
-        let lane = |partition| {
+        let create_tasks = |partition| {
             let (queue, requests) = LookupQueue::new();
-            let (watcher, busy) =
+            let (watcher, busy_clients) =
                 Watcher::new(resources, partition, cache, &queue, WATCHES_MAX / usize::from(partitions));
-            let worker = LookupWorker::new(resources, partition, cache, (&queue, requests), busy);
+            let worker = LookupWorker::new(resources, partition, cache, (&queue, requests), busy_clients);
             (queue, (worker, watcher))
         };
 
-        let (queues, workers) = (0..partitions).map(PartitionId).map(lane).unzip();
+        let (queues, workers) = (0..partitions).map(PartitionId).map(create_tasks).unzip();
         Arc::new(Locator {
             peers: resources.peers.clone(),
             registry: resources.registry.clone(),
@@ -134,9 +134,11 @@ impl Locator {
         let age_ms = connection.now().since(connection.claimed_at?);
         let is_recent = age_ms < REVOCATION_LISTED_MS || Mutant::OldConnectionTrusted.is_on();
 
-        // A persistent session in memory, which tracks no revocations, gets an inbox with its next connection.
+        // A persistent session that exists only in memory tracks no revocations. It has no inbox yet, but its next
+        // connection creates one.
         let may_have_inbox = session.has_inbox() || !session.revocations.are_known();
         if is_recent && connection.incarnation == incarnation && connection.needs_release() {
+            // The client is connected here, so no other node needs the message.
             Some(Location { node: None, may_have_inbox })
         } else {
             None

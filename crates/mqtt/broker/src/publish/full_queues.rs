@@ -43,9 +43,9 @@ impl QueueCheck {
         let matching = |fields: &MessageFields<'_>| {
             if_complete(fields, self.subscriptions.matching_sessions(message, fields, None, &NodeDelivery::plain()))
         };
-        let mut local = self.evaluator.run(message, Some(publisher), matching).await.sessions;
-        local.retain(|matched| matched.qos > QoS::AtMostOnce && !matched.session.has_inbox());
-        if local.iter().any(|matched| {
+        let mut clean_sessions = self.evaluator.run(message, Some(publisher), matching).await.sessions;
+        clean_sessions.retain(|matched| matched.qos > QoS::AtMostOnce && !matched.session.has_inbox());
+        if clean_sessions.iter().any(|matched| {
             matched.session.is_full(bytes as usize, self.session_limits.memory_queue(&matched.session.username).max())
         }) {
             return Some(true);
@@ -84,6 +84,7 @@ impl QueueCheck {
             checks.extend(recipients.shared.iter().filter_map(|filter| self.member_queues(filter)));
         }
 
+        // Run the checks concurrently. A check returns `None` if one of its groups does not respond.
         let all_are_full = async |queues: Vec<(InboxGroup, FillTarget)>| {
             for (group, target) in queues {
                 if !is_full(log.as_ref(), group, FillQuery { target, bytes }).await? {

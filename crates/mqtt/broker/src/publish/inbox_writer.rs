@@ -2,6 +2,8 @@
 //!
 //! A QoS 2 message from a client with an inbox is committed only in that client's group, together with its packet
 //! identifier. The other groups copy it from there, so it reaches all of them exactly once, or none.
+//!
+//! *Pressure* is a number that says how full the subscribers' inboxes are. Above 0, it delays the acknowledgement.
 
 use crate::{
     batch,
@@ -34,8 +36,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub(crate) type TargetGroups = Vec<(InboxGroup, Recipients)>;
 
 /// Removes one group from the targets, and returns its recipients.
-pub(super) fn take_recipients(targets: &mut TargetGroups, of: InboxGroup) -> Recipients {
-    match targets.iter().position(|(group, _)| *group == of) {
+pub(super) fn take_recipients(targets: &mut TargetGroups, wanted: InboxGroup) -> Recipients {
+    match targets.iter().position(|(group, _)| *group == wanted) {
         Some(index) => targets.remove(index).1,
         None => Recipients::default(),
     }
@@ -85,41 +87,45 @@ impl InboxWriter {
 
         async move {
             let mut pressure = 0;
-            let mut redispatched = Ok(());
-            let mut matched = Err(UNMATCHED);
+            let mut redispatch_result = Ok(());
+            // `UNMATCHED` is not a failure. It is the result if no group has a subscriber.
+            let mut match_result = Err(UNMATCHED);
             for (group, proposed) in proposals {
                 let queued = match proposed.await {
                     Some(Ok(Outcome::Queued(queued))) => queued,
                     Some(Ok(Outcome::Unmatched)) => continue,
                     _ => return Err(PublishOutcome::Failed),
                 };
-                matched = Ok(());
+                match_result = Ok(());
                 pressure = pressure.max(queued.pressure);
 
                 // If the group had no member for a shared subscription, offer the message to other members.
                 for shared in queued.unserved {
                     let unserved =
                         UnservedGroup { group: shared, tried: [Destination::Inboxes(group)].into(), client_hash };
-                    redispatched =
-                        redispatched.and(Box::pin(this.shared.redispatch_or_reject(&message, unserved)).await);
+                    redispatch_result =
+                        redispatch_result.and(Box::pin(this.shared.redispatch_or_reject(&message, unserved)).await);
                 }
             }
 
             if !is_source {
                 this.apply_backpressure(started_at, pressure).await;
             }
-            redispatched?;
-            require_lease(message.qos, &*this.lease, incarnation).await.and(matched)
+            redispatch_result?;
+            require_lease(message.qos, &*this.lease, incarnation).await.and(match_result)
         }
     }
 
     /// Proposes a QoS 0 message without waiting for the commit. It is dropped for a group whose proposal queue is full.
     pub(super) fn write_in_background(&self, from: &impl Origin, message: &Arc<Message>, groups: TargetGroups) {
         for (group, to) in groups {
-            if self.inboxes.wait_for_capacity([group].into_iter()).is_some() {
+            let is_queue_full = self.inboxes.wait_for_capacity([group].into_iter()).is_some();
+            if is_queue_full {
                 self.metrics.record_dropped(DropReason::QueueFull);
                 continue;
             }
+
+            // A QoS 0 message needs no deduplication id. Dropping the result's future does not cancel the proposal.
             let publish = Publish { message: message.clone(), publisher: from.connection_id(), id: 0, to };
             drop(self.inboxes.propose_publish(group, from.incarnation(), publish));
         }
@@ -134,7 +140,9 @@ impl InboxWriter {
     }
 
     /// Commits a QoS 2 message with its packet identifier. The sessions without an inbox must receive the message
-    /// first, because it is never dispatched again after the commit.
+    /// first, because it is never dispatched again after the commit. `direct` is the progress of that delivery.
+    ///
+    /// `other_groups` initially includes the publisher's own group. `pending` is held until the message is proposed.
     #[allow(clippy::too_many_arguments)]
     pub(super) fn commit_qos_2(
         self: &Arc<Self>,
@@ -158,14 +166,16 @@ impl InboxWriter {
             Some(Publish { message: message.clone(), publisher: Some((from.client_id.clone(), from.epoch)), id, to })
         };
 
-        // The other groups get the message after the PUBREC, so no outcome reports their backpressure. Choose those
-        // that are queried for it.
+        // The other groups get the message after the PUBREC, so no commit reports how full their inboxes are. Select
+        // the groups that will be queried for that instead.
         let now = self.lease.now();
         let local_groups = other_groups.iter().filter_map(|(group, _)| self.inboxes.groups.get(group));
-        let probed: Vec<_> =
+        let groups_to_probe: Vec<_> =
             local_groups.filter(|other| other.probe.should_probe(message.payload.len(), now)).cloned().collect();
 
         let accept = Operation::Accept { attachment: link.attachment, packet_id, publish, other_groups };
+
+        // If the rules made records for sinks, split them into those that join this operation and the others.
         let split = exports.and_then(|planned| self.exporter.split_for_receipts(planned, accept.bytes()));
 
         // Records for sinks whose spool is in another group, or that are too large, cannot be committed atomically with
@@ -179,13 +189,14 @@ impl InboxWriter {
                 let receipts = Receipts { log, client_id, epoch: from.epoch, incarnation: from.incarnation };
                 let groups: Vec<_> = others.iter().map(|records| records.group).collect();
 
-                // A client that gave up an equal message has left its receipt, which must not suppress this new one.
-                // A group applies both operations in order, so the second outcome covers the first.
+                // Without the DUP flag this is a new message. An identical earlier message that the client abandoned
+                // may have left a receipt, which would suppress this one, so release it first. The release need not be
+                // awaited, because a group applies it before the `store` below.
                 if !from.session.has_dup_flag(packet_id) {
                     drop(receipts.release(&groups, &[packet_id]));
                 }
-                let stored = receipts.store(others, packet_id, fingerprint(link.session, &message));
-                let stored = async move { if stored.await { Ok(()) } else { Err(PublishOutcome::Failed) } };
+                let store_commit = receipts.store(others, packet_id, fingerprint(link.session, &message));
+                let stored = async move { if store_commit.await { Ok(()) } else { Err(PublishOutcome::Failed) } };
                 (direct.also_wait_for(stored), Some((receipts, groups)))
             }
             None => (direct, None),
@@ -220,7 +231,7 @@ impl InboxWriter {
             let outcome = proposed.await;
             if let Ok(Outcome::Queued(queued)) = &outcome {
                 let mut pressure = queued.pressure;
-                for other in probed {
+                for other in groups_to_probe {
                     let query =
                         other.probe.query_pressure(&*other.link.log, other.link.id, &message.topic, started_at, now);
                     pressure = pressure.max(Box::pin(query).await);
@@ -253,8 +264,12 @@ impl InboxWriter {
         direct: PublishProgress,
         pending: Option<PendingWrite>,
     ) -> BoxFuture<'static, Result<Outcome, PublishOutcome>> {
+        // The token of the client's previous QoS 2 message is cancelled once that message no longer waits to be
+        // proposed.
         let mut last_proposal = link.qos_2_proposed.lock();
         let earlier = last_proposal.take().filter(|earlier| !earlier.is_cancelled());
+
+        // Propose at once if there is nothing to wait for.
         if earlier.is_none() && matches!(direct, PublishProgress::Complete(PublishOutcome::Accepted { .. })) {
             let proposed = link.propose(accept);
             return Box::pin(async move { proposed.await.or(Err(PublishOutcome::Failed)) });
@@ -268,6 +283,7 @@ impl InboxWriter {
             let outcome = direct.outcome().await;
             OptionFuture::from(earlier.map(CancellationToken::cancelled_owned)).await;
             let PublishOutcome::Accepted { .. } = outcome else { return Err(outcome) };
+
             let proposed = group.log.propose(group.id, incarnation, accept);
             drop((turn, pending));
             proposed.await.or(Err(PublishOutcome::Failed))

@@ -10,6 +10,15 @@
 //! 7. Acknowledge it once all of them have it, if this node still holds its lease.
 //!
 //! A step that need not wait calls the next one directly, so the usual publish creates no future.
+//!
+//! Terms used in this module and its submodules:
+//!
+//! * A *receipt* identifies the QoS 1 or 2 PUBLISH packet that must be acknowledged. A QoS 0 packet has none.
+//! * A *call* is a request to a client whose caller waits for the client to publish a reply.
+//! * A *source* publishes messages without an MQTT connection, and paces itself. A republish sink counts as one.
+//! * A *sink* exports messages. Its *spool* stores the records that it has not exported yet.
+//! * An *incarnation* is one period in which this node holds its lease. Once it ends, other nodes may fence this node.
+//! * A `Mutant` is a deliberate bug that a test can switch on, to prove that the tests detect it.
 
 pub(crate) mod export;
 pub(crate) mod full_queues;
@@ -148,21 +157,24 @@ impl Publisher {
         message: &Arc<Message>,
         receipt: Option<Receipt>,
     ) -> PublishProgress {
-        if let Err(rejection) = self.authorize(from, message) {
-            self.registry.activity.record_publish(from);
-            if !matches!(rejection, PublishOutcome::OverQuota { .. }) {
-                return PublishProgress::Complete(rejection);
-            }
+        let Err(rejection) = self.authorize(from, message) else {
+            return self.publish_authorized(from, message, receipt);
+        };
 
-            // The reply to a pending call is accepted even over the quota, because the call was admitted and the device
-            // has run it. Later messages pay for it.
-            let Some(reply) = self.accept_reply(from, message) else { return PublishProgress::Complete(rejection) };
-            self.admission.charge_with_debt(1);
-            if reply == AcceptedReply::Consumed {
-                return PublishProgress::Complete(PublishOutcome::Accepted { matched: true });
-            }
+        self.registry.activity.record_publish(from);
+        if !matches!(rejection, PublishOutcome::OverQuota { .. }) {
+            return PublishProgress::Complete(rejection);
         }
 
+        // The message is over the quota. It is still accepted if it replies to a pending call, because the client has
+        // already executed that request. Its cost is deducted from future quota.
+        let Some(reply) = self.accept_reply(from, message) else { return PublishProgress::Complete(rejection) };
+        self.admission.charge_with_debt(1);
+        if reply == AcceptedReply::Consumed {
+            return PublishProgress::Complete(PublishOutcome::Accepted { matched: true });
+        }
+
+        // The call has not consumed the reply, so it is also published like any other message.
         self.publish_authorized(from, message, receipt)
     }
 
@@ -180,6 +192,9 @@ impl Publisher {
         }
 
         let sender = Sender { account: &from.account, address: Some(from.source), id: None, source: None };
+        let acknowledged = message.qos != QoS::AtMostOnce;
+
+        // The user's modifiers may rewrite the message, including its QoS.
         if let Some(modifiers) = Modifiers::of(&from.account, &from.client_id, from.source)
             && let Some(modified) = modifiers.rewrite_message(message)
         {
@@ -187,18 +202,18 @@ impl Publisher {
             let kept_receipt = if modified.qos >= message.qos { receipt } else { None };
             let origin = MqttOrigin(from.clone(), kept_receipt);
             let is_raised_from_qos_0 = receipt.is_none() && modified.qos > QoS::AtMostOnce;
-            let progress = self.enrich(&origin, &sender, &Arc::new(modified), message.qos != QoS::AtMostOnce);
+            let progress = self.enrich(&origin, &sender, &Arc::new(modified), acknowledged);
             if !is_raised_from_qos_0 {
                 return progress;
             }
 
-            // The caller drops the pending outcome of a QoS 0 packet, and with it the retries and the backpressure that
-            // the higher QoS needs. It does await a preparation, so the outcome becomes part of that.
+            // The client sent QoS 0, so the caller would drop a `Pending` result, which would cancel the retries and
+            // the backpressure of the raised QoS. The caller always awaits `Preparing`, so return the outcome in that.
             let finished = async move { PublishProgress::Complete(progress.outcome().await) };
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(finished)));
         }
 
-        self.enrich(&MqttOrigin(from.clone(), receipt), &sender, message, message.qos != QoS::AtMostOnce)
+        self.enrich(&MqttOrigin(from.clone(), receipt), &sender, message, acknowledged)
     }
 
     /// Records whether one of the client's publishes waits for this node. A client under backpressure is not silent.
@@ -208,14 +223,14 @@ impl Publisher {
 
     /// Passes the message to the pending call that it answers, if there is one.
     fn accept_reply(&self, from: &Connection, message: &Arc<Message>) -> Option<AcceptedReply> {
-        let enhanced = || self.enricher.add_user_properties(&from.client_id, &from.account, message, None);
+        let enhance_reply = || self.enricher.add_user_properties(&from.client_id, &from.account, message, None);
         if let Some(calls) = from.calls.get()
-            && let Some(reply) = calls.accept_reply(from, message, enhanced)
+            && let Some(reply) = calls.accept_reply(from, message, enhance_reply)
         {
             return Some(reply);
         }
 
-        let is_awaited = self.registry.reply_listeners.accept_reply(&from.client_id, message, enhanced);
+        let is_awaited = self.registry.reply_listeners.accept_reply(&from.client_id, message, enhance_reply);
         if is_awaited { Some(AcceptedReply::Consumed) } else { None }
     }
 
@@ -232,19 +247,21 @@ impl Publisher {
             return Err(PublishOutcome::NotAuthorized);
         }
 
-        // The messages that have waited during a pause arrive at once, although they were sent within the limits.
+        // After this node was paused, the messages sent during the pause arrive in a burst. The rate limits do not
+        // reject that backlog, because the clients may have sent it within the limits.
         let has_backlog = || self.lease.has_backlog_at(batch::now(&*self.lease));
 
         // The client's limit is checked first, so that a client above it uses none of the instance's quota.
-        let max = self.config.client_messages_per_second;
-        if max > 0
-            && let Err(retry_after_ms) = from.rate.lock().try_acquire(max, batch::now(&*self.lease))
+        let max_per_second = self.config.client_messages_per_second;
+        if max_per_second > 0
+            && let Err(retry_after_ms) = from.rate.lock().try_acquire(max_per_second, batch::now(&*self.lease))
             && !has_backlog()
         {
             self.metrics.record_limit_hit("client_messages_per_second");
             return Err(PublishOutcome::OverQuota { retry_after_ms });
         }
 
+        // Charge the instance's quota. If that rejects the message, it does not count toward the client's limit either.
         if let Err(refusal) = batch::charge(&*self.admission)
             && !has_backlog()
         {
@@ -309,11 +326,14 @@ impl Publisher {
         PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
             this.wait_for_earlier(&from).await;
             match this.queue_check.is_any_full(from.client_id(), &message).await {
+                // Every queue has space.
                 Some(false) => this.dispatch(&from, &message, acknowledged),
+                // At least one queue is full.
                 Some(true) => {
                     this.metrics.record_limit_hit("queue_full");
                     PublishProgress::Complete(PublishOutcome::QueueFull { may_have_happened: false })
                 }
+                // An inbox group did not respond.
                 None => PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false }),
             }
         })))
@@ -351,12 +371,14 @@ impl Publisher {
         message: &Arc<Message>,
         acknowledged: bool,
     ) -> PublishProgress {
+        // A republish sink has already stored its retained message.
         let must_retain = message.retain && from.republished().is_none();
         if must_retain && let Some(connection) = from.connection() {
             connection.session.record_own_retained(message);
         }
 
-        // The publisher is paused for a point-to-point message, and for a commit that its next step depends on.
+        // `Preparing` holds back the publisher's next message. That is needed for a point-to-point message, and for the
+        // retained messages that `pauses_for_commit` selects.
         let is_point_to_point = target_client(&message.topic).is_some();
         if is_point_to_point || (must_retain && acknowledged && self.pauses_for_commit(from)) {
             let this = self.clone();
@@ -418,12 +440,13 @@ impl Publisher {
 
         // Send a point-to-point message to its client. `reached_client` is `None` for any other message.
         let mut backpressure = Backpressure::default();
-        let guard = from.connection().and_then(|connection| connection.will_guard());
-        let id = from.republished_id().or(from.will_id().filter(|id| rollcall_inbox::is_will_id(*id)));
+        let will_guard = from.connection().and_then(|connection| connection.will_guard());
+        let dedup_id = from.republished_id().or(from.will_id().filter(|id| rollcall_inbox::is_will_id(*id)));
         let reached_client = match target_client(&message.topic) {
             None => None,
             Some(client) => {
-                match self.point_to_point.send_to_client(client, message, id, guard, &mut backpressure).await {
+                match self.point_to_point.send_to_client(client, message, dedup_id, will_guard, &mut backpressure).await
+                {
                     PublishOutcome::Accepted { .. } => Some(true),
                     PublishOutcome::NoReceiver => Some(false),
                     failure => return PublishProgress::Complete(failure),
@@ -461,6 +484,7 @@ impl Publisher {
         message: &Message,
         failure: PublishOutcome,
     ) -> Result<(), PublishOutcome> {
+        // Every other case rejects the message.
         if failure != PublishOutcome::RetainedLimit
             || from.sees_rejection(message.qos)
             || Mutant::RetainedLimitDropsMessage.is_on()
@@ -478,12 +502,12 @@ impl Publisher {
     async fn merge_direct_result(
         &self,
         routed: PublishProgress,
-        reached: bool,
+        reached_client: bool,
         backpressure_wait: Option<BackpressureWait>,
     ) -> PublishProgress {
         match (routed.dispatched().await, backpressure_wait) {
             // Nothing is left to wait for. The message has matched if the client or any subscriber has it.
-            (PublishProgress::Complete(PublishOutcome::Accepted { matched }), None) if reached || matched => {
+            (PublishProgress::Complete(PublishOutcome::Accepted { matched }), None) if reached_client || matched => {
                 PublishProgress::Complete(PublishOutcome::Accepted { matched: true })
             }
             (PublishProgress::Complete(PublishOutcome::Accepted { .. }), None) => {
@@ -498,7 +522,9 @@ impl Publisher {
                     }
 
                     match routed.outcome().await {
-                        PublishOutcome::Accepted { matched: false } if !reached => Err(PublishOutcome::NoReceiver),
+                        PublishOutcome::Accepted { matched: false } if !reached_client => {
+                            Err(PublishOutcome::NoReceiver)
+                        }
                         PublishOutcome::Accepted { .. } => Ok(()),
                         outcome => Err(outcome),
                     }

@@ -57,33 +57,35 @@ impl PointToPoint {
         will_guard: Option<Arc<dyn WillGuard>>,
         backpressure: &mut Backpressure,
     ) -> PublishOutcome {
-        self.count(self.try_send(client, message, id, will_guard, backpressure).await)
+        let outcome = self.try_send(client, message, id, will_guard, backpressure).await;
+        self.count_if_dropped(outcome)
     }
 
     /// Like [`Self::send_to_client`], but retries a QoS 1 or 2 will, which has no publisher to do that.
     pub(crate) async fn send_will(&self, client: &str, will: &Arc<Message>, id: u64) -> PublishOutcome {
-        let id = is_will_id(id).then_some(id);
+        let dedup_id = if is_will_id(id) { Some(id) } else { None };
         let mut backpressure = Backpressure::default();
         let deadline = Instant::now() + WILL_TIMEOUT;
         loop {
-            let outcome = self.try_send(client, will, id, None, &mut backpressure).await;
+            let outcome = self.try_send(client, will, dedup_id, None, &mut backpressure).await;
             let has_failed = matches!(outcome, PublishOutcome::Failed | PublishOutcome::Unavailable { .. });
             let is_overdue = Instant::now() >= deadline && remaining_after_pause(&*self.lease, WILL_TIMEOUT).is_none();
             if !has_failed || will.qos == QoS::AtMostOnce || is_overdue {
-                return self.count(outcome);
+                return self.count_if_dropped(outcome);
             }
 
             sleep(WILL_RETRY_DELAY).await;
         }
     }
 
-    fn count(&self, outcome: PublishOutcome) -> PublishOutcome {
+    fn count_if_dropped(&self, outcome: PublishOutcome) -> PublishOutcome {
         if !matches!(outcome, PublishOutcome::Accepted { .. }) {
             self.metrics.record_dropped(DropReason::NoReceiver);
         }
         outcome
     }
 
+    /// Looks up the client's connection and makes one attempt to deliver the message to it.
     async fn try_send(
         &self,
         client: &str,
@@ -120,8 +122,8 @@ impl PointToPoint {
             };
 
             let nodes = Vec::from_iter(found.first().and_then(|location| location.node));
-            if let Some(flushed) = guard.wait_for(&message.topic, nodes)
-                && !flushed.await
+            if let Some(wills_wait) = guard.wait_for(&message.topic, nodes)
+                && !wills_wait.await
             {
                 return UNREACHABLE;
             }
@@ -129,6 +131,7 @@ impl PointToPoint {
 
         match owners.deliver_to_owner(&node, &client_id, epoch, message.clone(), id).await {
             Ok(true) => PublishOutcome::Accepted { matched: true },
+            // The client's node responded, but did not queue the message.
             Ok(false) => PublishOutcome::NoReceiver,
             Err(error) => {
                 tracing::debug!(node = %node.0, %error, "a point-to-point message did not reach the client's node");
@@ -147,44 +150,44 @@ impl PointToPoint {
     }
 
     /// Queues the message for the local connection with this epoch, and returns true on success. A message whose
-    /// `number` was already seen is not queued again.
+    /// `dedup_id` was already seen is not queued again.
     pub async fn deliver_locally(
         &self,
         client_id: &ClientId,
         epoch: Epoch,
         message: &Arc<Message>,
-        number: Option<u64>,
+        dedup_id: Option<u64>,
     ) -> bool {
         let Some(connection) = self.connection_of_epoch(client_id, epoch) else { return false };
-        self.queue_once(&connection, message, number, &mut Backpressure::default())
+        self.queue_once(&connection, message, dedup_id, &mut Backpressure::default())
             && wait_for_commit(&connection, message).await
     }
 
-    /// Queues the message unless its `number` was already seen. Each kind of number has its own record of recent
+    /// Queues the message unless its `dedup_id` was already seen. Each kind of id has its own record of recent
     /// deliveries.
     fn queue_once(
         &self,
         connection: &Connection,
         message: &Arc<Message>,
-        number: Option<u64>,
+        dedup_id: Option<u64>,
         backpressure: &mut Backpressure,
     ) -> bool {
         let mut enqueue = || self.queue_to(connection, message, backpressure);
-        let Some(number) = number else { return enqueue() };
-        if is_republished_id(number) {
+        let Some(dedup_id) = dedup_id else { return enqueue() };
+        if is_republished_id(dedup_id) {
             return self
                 .delivery
                 .republished
                 .lock()
-                .deliver_once((number, Receiver::Connection(connection.epoch)), enqueue);
+                .deliver_once((dedup_id, Receiver::Connection(connection.epoch)), enqueue);
         }
 
-        if is_will_id(number) {
-            return self.delivery.recent_wills.lock().deliver_once((number, &connection.client_id), enqueue);
+        if is_will_id(dedup_id) {
+            return self.delivery.recent_wills.lock().deliver_once((dedup_id, &connection.client_id), enqueue);
         }
 
         // The lock is held until the message is queued, because a duplicate may arrive concurrently.
-        connection.recent_message_ids.lock().get_or_insert_default().deliver_once(number, enqueue)
+        connection.recent_message_ids.lock().get_or_insert_default().deliver_once(dedup_id, enqueue)
     }
 
     fn connection_of_epoch(&self, client_id: &ClientId, epoch: Epoch) -> Option<Arc<Connection>> {

@@ -42,9 +42,9 @@ impl<O: Origin> RetainedPublish<O> {
 
     /// Queues the message for the store and for routing. `acknowledged` is true if the publisher waits for the outcome.
     pub(super) fn start(self, acknowledged: bool) -> PublishProgress {
-        let mut queued = Box::pin(async move {
-            while let Some(relief) = self.publisher.routing_backpressure(self.from.client_id()) {
-                relief.await;
+        let mut enqueue_future = Box::pin(async move {
+            while let Some(capacity_wait) = self.publisher.routing_backpressure(self.from.client_id()) {
+                capacity_wait.await;
             }
 
             if !acknowledged {
@@ -56,9 +56,9 @@ impl<O: Origin> RetainedPublish<O> {
         });
 
         // Both queues usually have capacity, so poll once. The publisher is paused only if that is not enough.
-        match (&mut queued).now_or_never() {
+        match (&mut enqueue_future).now_or_never() {
             Some(progress) => progress,
-            None => PublishProgress::Preparing(PreDispatchFuture(queued)),
+            None => PublishProgress::Preparing(PreDispatchFuture(enqueue_future)),
         }
     }
 
@@ -78,15 +78,15 @@ impl<O: Origin> RetainedPublish<O> {
         match self.submit().await {
             Ok(mut commit) => {
                 let deadline = Instant::now() + COMMIT_TIMEOUT;
-                let overdue = self.until_overdue();
-                let (result_sender, committed) = oneshot::channel();
+                let overdue_timer = self.until_overdue();
+                let (result_sender, result_receiver) = oneshot::channel();
                 let report_stall = self.stall_report();
 
                 let routed = self.unrouted().route_after_commit(async move {
                     let result = tokio::select! {
                         biased;
                         result = self.require_commit(&mut commit, deadline) => result,
-                        () = overdue => {
+                        () = overdue_timer => {
                             self.publisher.retained.commit_in_background(commit);
                             report_stall.await;
                             return Ok(());
@@ -99,7 +99,7 @@ impl<O: Origin> RetainedPublish<O> {
                 });
 
                 // If the message was routed without its commit, the sender is dropped and the publish fails.
-                routed.also_wait_for(committed.map(|result| result.unwrap_or(Err(PublishOutcome::Failed))))
+                routed.also_wait_for(result_receiver.map(|result| result.unwrap_or(Err(PublishOutcome::Failed))))
             }
             Err(error) => match self.handle_failure(error) {
                 Ok(()) => self.publisher.route(&self.from, &self.message),
@@ -149,16 +149,16 @@ impl<O: Origin> RetainedPublish<O> {
     /// If the store's queue is full, the publisher is paused only until its own earlier messages are routed, so that a
     /// partition without a quorum does not stop it.
     async fn queue_unacknowledged(self) -> PublishProgress {
-        let earlier = OptionFuture::from(self.publisher.delivery.unrouted.pending(Some(self.from.client_id())));
+        let earlier_routed = OptionFuture::from(self.publisher.delivery.unrouted.pending(Some(self.from.client_id())));
         let submitted = tokio::select! {
             biased;
             submitted = self.submit() => submitted,
-            _ = earlier => Err(RetainError::Busy),
+            _ = earlier_routed => Err(RetainError::Busy),
         };
 
         match submitted {
             Ok(mut commit) => {
-                let overdue = timeout(COMMIT_TIMEOUT, self.until_overdue());
+                let overdue_timer = timeout(COMMIT_TIMEOUT, self.until_overdue());
                 let report_stall = self.stall_report();
                 self.unrouted().route_after_commit(async move {
                     tokio::select! {
@@ -168,7 +168,7 @@ impl<O: Origin> RetainedPublish<O> {
                                 return self.handle_failure(error);
                             }
                         }
-                        _ = overdue => {
+                        _ = overdue_timer => {
                             self.publisher.retained.commit_in_background(commit);
                             report_stall.await;
                         }
@@ -177,6 +177,7 @@ impl<O: Origin> RetainedPublish<O> {
                     Ok(())
                 })
             }
+            // The store's queue is full. The message is routed without waiting for a commit.
             Err(RetainError::Busy) => {
                 if self.publisher.retained.store_in_background(&self.message, self.from.retained_publisher()) {
                     return self.unrouted().route_after_commit(self.stall_report().map(Ok));
@@ -210,8 +211,8 @@ impl<O: Origin> RetainedPublish<O> {
         async move {
             ended.cancelled().await;
 
-            // A connection's messages are polled one at a time. They share one start, so that their timeouts do not add
-            // up.
+            // A connection's waiting messages are polled one after another. All of them measure the timeout from the
+            // time at which the first one noticed the end, so that their timeouts do not add up.
             let closing_since = match connection {
                 Some(connection) => *connection.closing_with_commits.get_or_init(Instant::now),
                 None => arrival,

@@ -1,4 +1,10 @@
 //! Steps 6 and 7 of the publish path: routes a message to all its recipients, and acknowledges it.
+//!
+//! * The *plan* (`FanOut`) lists the nodes and inbox groups that get a message.
+//! * A plan is *tentative* if it follows a pattern route, which does not prove that a subscriber exists. The
+//!   destinations then report whether they have one.
+//! * A shared subscription is *unserved* if the node that was chosen for it had no member that accepted the message.
+//! * A `Turn` is present if the message has waited in `unrouted.rs`. It holds the results of the message's lookups.
 
 use crate::{
     client_session::backpressure::Backpressure,
@@ -44,10 +50,12 @@ const UNROUTED_TOTAL_BYTES_MAX: usize = 256 << 20;
 struct LocalResult {
     matched: bool,
     /// True if the message has no subscriber here, and the other nodes report whether they have one.
-    peers_decide: bool,
+    match_depends_on_peers: bool,
+    /// The shared subscriptions for which no local member accepted the message.
     unserved: Vec<Arc<str>>,
     client_hash: u64,
     backpressure: Option<BackpressureWait>,
+    /// True if a full local queue rejected the message, under the queue policy `reject`.
     is_rejected: bool,
 }
 
@@ -55,37 +63,41 @@ impl Publisher {
     /// Step 6: Routes the message to all subscribers. If it must wait for lookups or expensive conditions first, it does
     /// so in the background, so that the client's connection is still read.
     pub(super) fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
+        // `Inboxes::flush_writes` waits for this guard, so that it does not miss a message that is being routed.
         let _routing = self.inboxes.routing.enter();
 
-        // While a subscription changes its delivery path, a message gets an id by which its duplicate is recognized.
+        // While a subscription switches between direct delivery and its inbox, a message may arrive on both paths. It
+        // is then tagged with an id, so that the session can drop the second copy.
         let tagged = self.inboxes.tagger.tag(message);
         let message = tagged.as_ref().unwrap_or(message);
 
         // If too many messages wait to be routed, pause the publisher and try again later.
         let has_waiting = !self.delivery.unrouted.is_empty() || !self.delivery.deferred.is_empty();
-        if has_waiting && let Some(relief) = self.routing_backpressure(from.client_id()) {
+        if has_waiting && let Some(capacity_wait) = self.routing_backpressure(from.client_id()) {
             let this = self.clone();
             let from = from.clone();
             let message = message.clone();
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
-                relief.await;
+                capacity_wait.await;
                 this.route(&from, &message)
             })));
         }
 
         // Usually none of the publisher's messages is waiting, and this one needs no lookup, so it is routed at once.
         let publisher = Some(from.client_id());
-        let own_bytes = if has_waiting { self.delivery.unrouted.bytes(publisher).0 } else { 0 };
-        if (own_bytes == 0 || Mutant::WaitingMessagesOvertaken.is_on())
+        let own_waiting_bytes = if has_waiting { self.delivery.unrouted.bytes(publisher).0 } else { 0 };
+        let is_first = own_waiting_bytes == 0;
+        if (is_first || Mutant::WaitingMessagesOvertaken.is_on())
             && let Some(progress) = self.try_route(from, &MessageFields::inline(message, publisher), None)
         {
             return progress;
         }
 
-        Unrouted::new(self, from, message).route_later(own_bytes == 0)
+        Unrouted::new(self, from, message).route_later(is_first)
     }
 
-    /// Returns a future if too many of the publisher's messages are waiting.
+    /// If too many of the publisher's messages wait to be routed, returns a future that the publisher must await before
+    /// its next message. A publisher without waiting messages is not paused by the limit on the total.
     pub(super) fn routing_backpressure(&self, publisher: &ClientId) -> Option<BoxFuture<'static, ()>> {
         let unrouted = &self.delivery.unrouted;
         let (own_bytes, total_bytes) = unrouted.bytes(Some(publisher));
@@ -125,7 +137,8 @@ impl Publisher {
         let mut fan_out =
             self.peers.plan_narrowed_fan_out(&message.topic, message.qos, from.client_hash(), fields, &narrow)?;
 
-        // If another node may repeat this message, both must choose the same members of shared subscriptions.
+        // Another node may publish this will or republished message again. Both nodes must then choose the same members
+        // of shared subscriptions, so the choice is made by hashing a key.
         if let Some(key) = self.affinity_key(from) {
             let stable = self.peers.plan_event_fan_out(&message.topic, &key, fields);
             fan_out = with_shared_destinations(fan_out, stable, from.client_hash());
@@ -133,14 +146,18 @@ impl Publisher {
 
         // The named client may not be subscribed. A tentative plan makes its destinations report whether it is.
         let fan_out = fan_out.with_tentative(follows_pattern.get() && is_match_reported(from, message.qos));
-        if_complete(fields, fan_out).map(|fan_out| self.route_as_planned(from, fields, fan_out, turn))
+
+        // The plan is unusable if the evaluation of a condition was postponed.
+        let fan_out = if_complete(fields, fan_out)?;
+        Some(self.route_as_planned(from, fields, fan_out, turn))
     }
 
     /// Reduces a pattern route's destinations to those of the client that it names. Returns false if that client must
     /// be looked up first.
     #[inline]
     fn narrow_to_client<O: Origin>(&self, from: &O, turn: Option<&Turn>, found: &mut PatternMatch) -> bool {
-        // On another node, a will could only reach a later connection of its own client, and out of order.
+        // This will's topic names the will's own client. On another node, that client can only have a newer connection,
+        // which would receive the will out of order. So only its inbox remains a destination.
         if from.is_will() && found.client_id == *from.client_id() {
             found.nodes.clear();
             if found.inboxes.is_empty() {
@@ -171,16 +188,17 @@ impl Publisher {
         topic: &str,
         fan_out: &FanOut,
     ) -> Option<BoxFuture<'static, bool>> {
-        let guard = from.connection()?.will_guard()?;
+        let will_guard = from.connection()?.will_guard()?;
         let mut nodes: Vec<_> = fan_out.peers.iter().map(|(node, _)| *node).collect();
         if !fan_out.inboxes.is_empty() {
-            // A session that reads this message from its inbox receives a QoS 0 will from its node.
-            for will_topic in guard.qos_0_topics() {
+            // A persistent session gets this message through its inbox, but gets a QoS 0 will directly from its node.
+            // So the nodes that receive such a will must be waited for too.
+            for will_topic in will_guard.qos_0_topics() {
                 nodes.extend(self.peers.will_recipients(will_topic, from.client_id()).nodes);
             }
         }
 
-        guard.wait_for(topic, nodes)
+        will_guard.wait_for(topic, nodes)
     }
 
     /// Sends the message to the planned nodes, inbox groups and spools. If the queue to a peer or an inbox group is
@@ -193,8 +211,8 @@ impl Publisher {
         turn: Option<&Turn>,
     ) -> PublishProgress {
         let message = fields.message();
-        if let Some(flushed) = self.wait_for_previous_wills(from, &message.topic, &fan_out) {
-            return Unrouted::new(self, from, message).route_after_wills(flushed, turn.cloned());
+        if let Some(wills_wait) = self.wait_for_previous_wills(from, &message.topic, &fan_out) {
+            return Unrouted::new(self, from, message).route_after_wills(wills_wait, turn.cloned());
         }
 
         let mut fan_out = fan_out.with_publisher(from.client_id());
@@ -215,26 +233,28 @@ impl Publisher {
         if qos_2_receipt.is_some() && !fan_out.inboxes.is_empty() {
             fan_out = fan_out.with_tentative(false);
         }
+
+        // With a tentative plan, only the final outcome shows whether the message had a subscriber.
         let is_tentative = fan_out.local.is_tentative;
         let with_match_recorded =
             |progress| if is_tentative { record_match_later(from, message, progress) } else { progress };
 
         // The usual case: nothing has to be committed.
-        if fan_out.inboxes.is_empty() && qos_2_receipt.is_none() && from.exports().is_none() {
-            return with_match_recorded(self.route_to_nodes(from, fields, fan_out, false));
+        let has_inboxes = !fan_out.inboxes.is_empty();
+        if !has_inboxes && qos_2_receipt.is_none() && from.exports().is_none() {
+            return with_match_recorded(self.route_to_nodes(from, fields, fan_out, has_inboxes));
         }
 
         // A QoS 0 message never waits for the inbox groups, so it is written to them in the background.
         let groups = std::mem::take(&mut fan_out.inboxes);
         let id = fan_out.local.id;
-        let has_inboxes = !groups.is_empty();
         let (groups, background_groups) =
             if message.qos == QoS::AtMostOnce { (Vec::new(), groups) } else { (groups, Vec::new()) };
 
         // Every group that the message is proposed to must have capacity, including those of the sinks' spools.
         let required_exports = from.exports().filter(|planned| planned.is_required());
         let spool_groups = required_exports.into_iter().flat_map(|planned| self.exporter.groups_of(planned));
-        let capacity = match &qos_2_receipt {
+        let capacity_wait = match &qos_2_receipt {
             // The ended session cannot record the packet identifier. The client will resend the message.
             Some((connection, _)) if connection.session.has_ended() => {
                 return PublishProgress::Complete(PublishOutcome::Failed);
@@ -246,8 +266,8 @@ impl Publisher {
             None => self.inboxes.wait_for_capacity(groups.iter().map(|(group, _)| *group).chain(spool_groups)),
         };
 
-        if let Some(capacity) = capacity {
-            return Unrouted::new(self, from, message).route_after(capacity, turn.cloned());
+        if let Some(capacity_wait) = capacity_wait {
+            return Unrouted::new(self, from, message).route_after(capacity_wait, turn.cloned());
         }
 
         // A republish sink commits the message itself, with its record's sequence number. Leave the write to it.
@@ -258,10 +278,10 @@ impl Publisher {
             let pending = self.inboxes.pending_writes.begin();
             *republished.inbox_write.lock() = Some(InboxWrite { message: message.clone(), groups, pending });
 
-            let exported = OptionFuture::from(self.write_exports(from, message.qos));
+            let export_commit = OptionFuture::from(self.write_exports(from, message.qos));
             return self
-                .route_to_nodes(from, fields, fan_out, true)
-                .also_wait_for(exported.map(|result| result.unwrap_or(Ok(()))));
+                .route_to_nodes(from, fields, fan_out, has_inboxes)
+                .also_wait_for(export_commit.map(|result| result.unwrap_or(Ok(()))));
         }
 
         // A persistent session's QoS 2 message is dispatched to the nodes first, and then committed.
@@ -280,16 +300,16 @@ impl Publisher {
         // Any other message is written to the inboxes before it is routed to the nodes. If a subscription changes to
         // QoS 0 concurrently, that change either waits for this write or is seen by `route_to_nodes`.
         self.inbox_writer.write_in_background(from, message, background_groups);
-        let written =
+        let inbox_commit =
             if groups.is_empty() { None } else { Some(self.inbox_writer.write_message(from, message, id, groups)) };
-        let exported = self.write_exports(from, message.qos);
+        let export_commit = self.write_exports(from, message.qos);
 
         let mut progress = self.route_to_nodes(from, fields, fan_out, has_inboxes);
-        if let Some(written) = written {
-            progress = progress.also_wait_for(written);
+        if let Some(inbox_commit) = inbox_commit {
+            progress = progress.also_wait_for(inbox_commit);
         }
-        if let Some(exported) = exported {
-            progress = progress.also_wait_for(exported);
+        if let Some(export_commit) = export_commit {
+            progress = progress.also_wait_for(export_commit);
         }
         with_match_recorded(progress)
     }
@@ -315,10 +335,12 @@ impl Publisher {
         }
 
         // Deliver to this node's sessions.
-        let mut congested = Backpressure::default();
+        let mut local_backpressure = Backpressure::default();
         let DeliverySummary { matched, unserved } =
-            self.delivery.deliver(message, fields, session, &fan_out.local, &mut congested);
-        let peers_decide = fan_out.local.is_tentative && !matched && unserved.is_empty();
+            self.delivery.deliver(message, fields, session, &fan_out.local, &mut local_backpressure);
+
+        // A message for another node counts as matched. With a tentative plan, that node may still report no match.
+        let match_depends_on_peers = fan_out.local.is_tentative && !matched && unserved.is_empty();
         let matched = matched || !fan_out.peers.is_empty();
         if !fan_out.local.is_tentative {
             record_match(from, message, matched || has_inboxes);
@@ -326,15 +348,15 @@ impl Publisher {
 
         // QoS 0 waits for the other nodes only if an HTTP caller needs to know whether the message matched.
         if message.qos == QoS::AtMostOnce {
-            if peers_decide && !has_inboxes && !fan_out.peers.is_empty() {
+            if match_depends_on_peers && !has_inboxes && !fan_out.peers.is_empty() {
                 return accept_after_responses(self.peers.publish_to_peers_with_acks(message.clone(), fan_out.peers));
             }
             self.peers.publish_to_peers(message.clone(), fan_out.peers);
             return PublishProgress::Complete(PublishOutcome::Accepted { matched: matched || has_inboxes });
         }
 
-        let is_rejected = congested.is_rejected();
-        let backpressure = self.delivery.backpressure_wait(congested);
+        let is_rejected = local_backpressure.is_rejected();
+        let backpressure = self.delivery.backpressure_wait(local_backpressure);
 
         // Fast path for the usual case on a single node: the acknowledgement need not wait for any other node.
         if unserved.is_empty() && !is_rejected && self.peers.has_no_remote_targets(&fan_out) {
@@ -342,31 +364,37 @@ impl Publisher {
         }
 
         // Queue the message for the other nodes.
-        let guard = from.connection().and_then(|connection| connection.will_guard());
-        let mut queued = self.peers.clone().publish_guarded(message.clone(), fan_out, guard);
+        let will_guard = from.connection().and_then(|connection| connection.will_guard());
+        let mut enqueue_future = self.peers.clone().publish_guarded(message.clone(), fan_out, will_guard);
         let this = self.clone();
         let message = message.clone();
         let incarnation = from.incarnation();
-        let local =
-            LocalResult { matched, peers_decide, unserved, client_hash: from.client_hash(), backpressure, is_rejected };
+        let local = LocalResult {
+            matched,
+            match_depends_on_peers,
+            unserved,
+            client_hash: from.client_hash(),
+            backpressure,
+            is_rejected,
+        };
 
         // Under the policy `reject`, another node can still reject the message. A source then repeats it, so its next
         // message must wait for the outcome.
-        let must_settle = self.config.queue_policy == QueuePolicy::Reject && from.is_source();
+        let must_await_outcome = self.config.queue_policy == QueuePolicy::Reject && from.is_source();
         let acknowledge_queued =
             move |pending_acks: PendingAcks| match this.acknowledge(pending_acks, local, message, incarnation) {
-                PublishProgress::Pending(outcome) if must_settle => {
+                PublishProgress::Pending(outcome) if must_await_outcome => {
                     PublishProgress::Preparing(PreDispatchFuture(Box::pin(outcome.map(PublishProgress::Complete))))
                 }
                 progress => progress,
             };
 
         // The peer queues usually have capacity, so poll once before allocating a future.
-        match Pin::new(&mut queued).poll(&mut Context::from_waker(Waker::noop())) {
+        match Pin::new(&mut enqueue_future).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(pending_acks) => acknowledge_queued(pending_acks),
-            Poll::Pending => {
-                PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move { acknowledge_queued(queued.await) })))
-            }
+            Poll::Pending => PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
+                acknowledge_queued(enqueue_future.await)
+            }))),
         }
     }
 
@@ -380,7 +408,7 @@ impl Publisher {
         message: Arc<Message>,
         incarnation: Incarnation,
     ) -> PublishProgress {
-        let LocalResult { matched, peers_decide, unserved, client_hash, backpressure, is_rejected } = local;
+        let LocalResult { matched, match_depends_on_peers, unserved, client_hash, backpressure, is_rejected } = local;
         // The message also counts as matched if it was queued for another node, including one that subscribed after the
         // recipients were chosen.
         let matched = matched || pending_acks.nodes > 0;
@@ -405,7 +433,9 @@ impl Publisher {
 
             result?;
             require_lease(message.qos, &*self.lease, incarnation).await?;
-            if peers_decide && unmatched { Err(UNMATCHED) } else { Ok(()) }
+
+            // `UNMATCHED` is not a failure. It reports that the message was accepted and had no subscriber.
+            if match_depends_on_peers && unmatched { Err(UNMATCHED) } else { Ok(()) }
         });
         PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries })
     }
@@ -430,6 +460,7 @@ impl Publisher {
             }
         }
 
+        // A slow consumer delays the acknowledgement, or this node is paused and must wait for its lease.
         let lease = self.lease.clone();
         let deliveries = Box::pin(async move {
             OptionFuture::from(backpressure).await;
@@ -443,7 +474,8 @@ impl Publisher {
 #[inline(always)]
 fn mark_source_or_will<O: Origin>(from: &O, fan_out: &mut FanOut) {
     if from.is_source() {
-        // Every node recognizes a source by this hash, which the plan has only for shared subscriptions.
+        // The client hash also marks a message as coming from a source. The planner sets it only for shared
+        // subscriptions, so set it for every destination here.
         fan_out.local.client_hash = from.client_hash();
         fan_out.peers.iter_mut().for_each(|(_, delivery)| delivery.client_hash = from.client_hash());
     }

@@ -18,7 +18,12 @@ const QOS_0_RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Returns true if the publisher learns whether its message matched: from a PUBACK, a PUBREC or an HTTP response.
 pub(super) fn is_match_reported(from: &impl Origin, qos: QoS) -> bool {
-    if from.connection().is_some() { qos > QoS::AtMostOnce } else { !from.is_source() && !from.is_will() }
+    if from.connection().is_some() {
+        return qos > QoS::AtMostOnce;
+    }
+
+    // Sources and wills get no response, which leaves HTTP callers.
+    !from.is_source() && !from.is_will()
 }
 
 /// Accepts a QoS 0 message once the other nodes have reported whether it matched.
@@ -48,7 +53,7 @@ pub(super) fn record_match_later<O: Origin>(
     };
 
     progress.after_dispatch(move |progress| {
-        // Most messages to a device take the first arm, whose future is much smaller.
+        // Both arms have the same result. The first is the usual case, and allocates a much smaller future.
         let deliveries = match progress {
             PublishProgress::Pending(outcome) => outcome.map(record).boxed(),
             other => other.outcome().map(record).boxed(),

@@ -23,11 +23,11 @@ use std::{
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-/// The state of a message that no earlier message of its publisher is still ahead of.
+/// The state of a message whose turn has come: all earlier messages of its publisher are routed.
 #[derive(Clone)]
 pub(super) struct Turn {
     pub(super) locations: Locations,
-    /// True if the publisher's later messages may already be accepted.
+    /// True if the message waited in the background queue, so the publisher's later messages may already be accepted.
     is_queued: bool,
 }
 
@@ -52,6 +52,8 @@ impl<O: Origin> Unrouted<O> {
     /// publishers without a connection wait for it. `is_first` is true if none of the publisher's messages is waiting.
     pub(super) fn route_later(self, is_first: bool) -> PublishProgress {
         let pending = self.begin_lookups();
+
+        // The caller either waits until the message is routed, or continues while it waits in the background queue.
         let caller_waits = if self.from.is_source() {
             // A source repeats a rejected message, so its next one must not be accepted yet.
             !pending.has_lookups() || self.publisher.config.queue_policy == QueuePolicy::Reject
@@ -65,11 +67,11 @@ impl<O: Origin> Unrouted<O> {
             );
         }
 
-        let ended = if pending.has_lookups() { self.connection_end() } else { None };
+        let connection_end = if pending.has_lookups() { self.connection_end() } else { None };
 
         // A later retained message on this topic can be stored while this one waits. New subscriptions must know that.
         let in_flight = self.publisher.retained.in_flight.track(&self.message.topic);
-        self.holding(in_flight).enqueue(async move { Ok(locate_until(pending, ended).await) })
+        self.holding(in_flight).enqueue(async move { Ok(locate_until(pending, connection_end).await) })
     }
 
     /// Routes a retained message in the background once `commit` succeeds. The lookups follow the commit, so that a
@@ -79,17 +81,19 @@ impl<O: Origin> Unrouted<O> {
         commit: impl Future<Output = Result<(), PublishOutcome>> + Send + 'static,
     ) -> PublishProgress {
         let this = Unrouted::new(&self.publisher, &self.from, &self.message);
-        let ended = self.connection_end();
-        let located = async move {
+        let connection_end = self.connection_end();
+        let commit_and_locate = async move {
             commit.await?;
-            Ok(locate_until(this.begin_lookups(), ended).await)
+            Ok(locate_until(this.begin_lookups(), connection_end).await)
         };
+
+        // A topic that matches no pattern route needs no lookup.
         if self.publisher.peers.pattern_matches(&self.message.topic, self.message.qos).is_empty() {
-            return self.enqueue(located);
+            return self.enqueue(commit_and_locate);
         }
 
-        // The queue polls one message at a time, so lookups overlap only in tasks.
-        let task = self.publisher.publish_tasks.spawn(located);
+        // The queue polls one message at a time. A separate task lets the lookups of consecutive messages overlap.
+        let task = self.publisher.publish_tasks.spawn(commit_and_locate);
         self.enqueue(async move { task.await.unwrap_or(Err(PublishOutcome::Failed)) })
     }
 
@@ -105,7 +109,7 @@ impl<O: Origin> Unrouted<O> {
     /// Routes the message in the background, so that the publisher's connection is still read.
     fn enqueue(
         self,
-        ready: impl Future<Output = Result<Locations, PublishOutcome>> + Send + 'static,
+        locate: impl Future<Output = Result<Locations, PublishOutcome>> + Send + 'static,
     ) -> PublishProgress {
         let unrouted = self.publisher.delivery.unrouted.clone();
         let (sender, receiver) = oneshot::channel();
@@ -115,18 +119,19 @@ impl<O: Origin> Unrouted<O> {
         // The queue polls this future once the publisher's earlier messages are routed.
         unrouted.push(Some(client_id), (bytes, HashSet::new()), async move {
             let _in_flight = self.in_flight.clone();
-            let ready = ready.await;
+            let lookup_result = locate.await;
             if self.follows_abandoned_message() {
                 return;
             }
 
-            let progress = match ready {
+            let progress = match lookup_result {
                 Ok(locations) => self.route(Turn { locations, is_queued: true }).await,
                 Err(outcome) => PublishProgress::Complete(outcome),
             };
             let _ = sender.send(progress.dispatched().await);
         });
 
+        // The sender is dropped if the message is abandoned. `Err` also carries the outcome "accepted, but unmatched".
         let deliveries = Box::pin(async move {
             match receiver.await.map_err(|_| PublishOutcome::Failed)?.outcome().await {
                 PublishOutcome::Accepted { matched: true } => Ok(()),
@@ -147,7 +152,9 @@ impl<O: Origin> Unrouted<O> {
     fn route(self, turn: Turn) -> PreDispatchFuture {
         let Unrouted { publisher, from, mut message, .. } = self;
         PreDispatchFuture(Box::pin(async move {
-            // This repeats at most once, because a message is tagged only once.
+            // An attempt returns `Ok` if it routed the message, `Err` with a tagged copy that must be routed instead,
+            // or `None` if the evaluator must evaluate conditions and call it again. A message is tagged only once, so
+            // the loop repeats at most once.
             loop {
                 let attempt = |fields: &MessageFields<'_>| {
                     let _routing = publisher.inboxes.routing.enter();
@@ -169,11 +176,14 @@ impl<O: Origin> Unrouted<O> {
 
     /// Routes the message again once a full inbox group has capacity. After a timeout the publish fails, unless the
     /// message is queued and cannot be abandoned.
-    pub(super) fn route_after(self, capacity: CapacityWait, turn: Option<Turn>) -> PublishProgress {
+    pub(super) fn route_after(self, capacity_wait: CapacityWait, turn: Option<Turn>) -> PublishProgress {
         preparing(async move {
-            let has_capacity = timeout_after_pause(&*self.publisher.lease, CAPACITY_TIMEOUT, capacity).await.is_ok();
+            let has_capacity =
+                timeout_after_pause(&*self.publisher.lease, CAPACITY_TIMEOUT, capacity_wait).await.is_ok();
             match turn {
+                // After a timeout, a queued message that must not fail is routed again, and so waits again.
                 Some(turn) if has_capacity || (turn.is_queued && !self.try_abandon()) => self.route(turn).await,
+                // The message has no lookup results yet.
                 None if has_capacity => {
                     let locations = self.begin_lookups().finish().await;
                     self.route(Turn { locations, is_queued: false }).await
@@ -185,9 +195,9 @@ impl<O: Origin> Unrouted<O> {
 
     /// Routes the message again once its recipients have the publisher's previous wills. After a timeout, it closes the
     /// connection, so that no retry follows the client's later messages.
-    pub(super) fn route_after_wills(self, flushed: BoxFuture<'static, bool>, turn: Option<Turn>) -> PublishProgress {
+    pub(super) fn route_after_wills(self, wills_wait: BoxFuture<'static, bool>, turn: Option<Turn>) -> PublishProgress {
         preparing(async move {
-            if !flushed.await {
+            if !wills_wait.await {
                 if let Some(connection) = self.from.connection() {
                     connection.has_abandoned_publish.store(true, Ordering::Relaxed);
                     connection.request_close(CloseReason::NodeLost);
@@ -209,22 +219,26 @@ impl<O: Origin> Unrouted<O> {
     /// publisher's connection or this node's incarnation has ended.
     pub(super) fn try_abandon(&self) -> bool {
         let Some(connection) = self.from.connection() else {
+            // Among publishers without a connection, only a source needs its messages to stay in order.
             return !self.from.is_source() || self.publisher.lease.has_ended(self.from.incarnation());
         };
+
+        // The flag keeps the connection's later messages from being routed ahead of the client's retry.
         let is_closed = !connection.may_send();
         connection.has_abandoned_publish.fetch_or(is_closed, Ordering::Relaxed);
         is_closed
     }
 }
 
-/// Once the publisher's connection has ended, its message goes to every announcer without waiting. Otherwise a message
-/// of its next connection, on another node, could overtake it.
-async fn locate_until(pending: PendingLocations, ended: Option<CancellationToken>) -> Locations {
-    let Some(ended) = ended else { return pending.finish().await };
+/// Waits for the lookups, or until the publisher's connection ends. In that case it returns no locations, so the
+/// message goes to every node that announced the pattern. A longer wait would let the client's next connection overtake
+/// it.
+async fn locate_until(pending: PendingLocations, connection_end: Option<CancellationToken>) -> Locations {
+    let Some(connection_end) = connection_end else { return pending.finish().await };
     tokio::select! {
         biased;
         locations = pending.finish() => locations,
-        () = ended.cancelled() => Locations::default(),
+        () = connection_end.cancelled() => Locations::default(),
     }
 }
 

@@ -23,11 +23,11 @@ impl DeferredAcks {
     #[inline]
     pub(crate) fn try_defer(&mut self, outgoing: &Outgoing, owes_messages: impl FnOnce() -> bool) -> bool {
         let ends_handshake = matches!(outgoing, Outgoing::PubAck(..) | Outgoing::PubComp(..));
-        let waits = ends_handshake && (!self.0.is_empty() || owes_messages());
-        if waits {
+        let must_defer = ends_handshake && (!self.0.is_empty() || owes_messages());
+        if must_defer {
             self.0.push_back(outgoing.clone());
         }
-        waits
+        must_defer
     }
 
     #[inline]
@@ -40,6 +40,7 @@ impl DeferredAcks {
     pub(crate) fn pop(&mut self) -> Option<Outgoing> {
         let oldest = self.0.pop_front();
         if self.0.is_empty() {
+            // Free the queue's memory.
             self.0 = VecDeque::new();
         }
         oldest

@@ -1,5 +1,8 @@
 //! The engine of one connection: passes events to the I/O-free protocol state machine and executes its effects.
 //! `polling.rs` polls for the events.
+//!
+//! The *claim* is the replicated record that this connection owns its client id. The *gate* is the check before every
+//! outgoing packet that the claim and this node's lease are still valid.
 
 pub(crate) mod acknowledgements;
 pub(crate) mod authentication;
@@ -220,7 +223,7 @@ impl<T: Transport> Engine<T> {
         // Popping from the reversed list keeps the order, and copies less than an iterator does.
         effects.reverse();
         while let Some(effect) = effects.pop() {
-            let next = match effect {
+            let next_event = match effect {
                 Effect::End(ending) => return Step::End(ending),
                 // The state machine emits no effect after `Admit`.
                 Effect::Admit(request) => return Step::Admit(request),
@@ -249,7 +252,8 @@ impl<T: Transport> Engine<T> {
                 Effect::Unsubscribe { packet_id, filters, user } => self.begin_unsubscribe(packet_id, filters, user),
             };
 
-            if let Some(event) = next
+            // Handle the resulting event first. If it admits or ends the connection, the remaining effects are dropped.
+            if let Some(event) = next_event
                 && let step @ (Step::Admit(_) | Step::End(_)) = self.execute_effects(event, now)
             {
                 return step;
@@ -276,7 +280,7 @@ impl<T: Transport> Engine<T> {
 
         match self.transport.connection() {
             Some(connection) if event.needs_session() => {
-                let outcome = match &event {
+                let publish_result = match &event {
                     Event::Published { receipt, outcome } => Some((*receipt, *outcome)),
                     _ => None,
                 };
@@ -289,7 +293,7 @@ impl<T: Transport> Engine<T> {
 
                 // The session has moved to a newer connection or is being handed over to another node. It still needs
                 // the result of this publish.
-                if let Some((receipt, outcome)) = outcome
+                if let Some((receipt, outcome)) = publish_result
                     && !has_session
                 {
                     self.broker.publisher.record_late_outcome(connection, receipt, outcome);
@@ -309,14 +313,15 @@ impl<T: Transport> Engine<T> {
         const DRAIN_GRACE: std::time::Duration = std::time::Duration::from_secs(2);
 
         let has_will = request.will.is_some();
-        let verified = self.authentication.take().and_then(|state| state.into_user());
+        // Set if the client was already authenticated by an exchange of AUTH packets.
+        let user = self.authentication.take().and_then(|state| state.into_user());
         self.connecting_client = Some(Box::new(ConnectingClient::from(&*request)));
 
         let transport = &self.transport;
         let rejection = RejectionReason::default();
         let closing = &mut self.closing;
         let sockets = &self.broker.sockets;
-        let aborted = async move {
+        let node_closing = async move {
             closing.wait().await;
             if has_will && sockets.is_draining() {
                 Box::pin(tokio::time::sleep(DRAIN_GRACE)).await;
@@ -325,8 +330,8 @@ impl<T: Transport> Engine<T> {
 
         let result = tokio::select! {
             biased;
-            result = self.broker.connector.connect_with_account(*request, self.peer.clone(), verified, &rejection) => result,
-            () = aborted => return Event::Close(self.node_close_reason()),
+            result = self.broker.connector.connect_with_account(*request, self.peer.clone(), user, &rejection) => result,
+            () = node_closing => return Event::Close(self.node_close_reason()),
             () = poll_fn(|cx| poll_closed_and_empty(transport, cx)) => return Event::ConnectionLost,
         };
 
@@ -337,16 +342,19 @@ impl<T: Transport> Engine<T> {
                 }
                 Event::Refused(refusal)
             }
-            Ok(held) => {
-                self.transport.attach(held.connection().clone());
+            Ok(claim) => {
+                self.transport.attach(claim.connection().clone());
                 self.transport.check_address();
-                let may_send = held.connection().may_send();
-                let session_present = held.session_present();
-                if held.connection().with_session(|session| session.is_some_and(|session| session.expiry_s() == 0)) {
+                let may_send = claim.connection().may_send();
+                let session_present = claim.session_present();
+
+                // A session with an expiry of 0 ends with its connection.
+                if claim.connection().with_session(|session| session.is_some_and(|session| session.expiry_s() == 0)) {
                     self.session.announce_transient_session();
                 }
-                held.connection().waiting.set_reading(!Mutant::UnreadPacketsNotAwaited.is_on());
-                self.claim = Some(held);
+
+                claim.connection().waiting.set_reading(!Mutant::UnreadPacketsNotAwaited.is_on());
+                self.claim = Some(claim);
                 self.connecting_client = None;
 
                 // The socket may have closed, or the claim ended, since the broker last checked.
@@ -375,7 +383,9 @@ impl<T: Transport> Engine<T> {
         if self.deferred_acks.try_defer(outgoing, owes_messages) { None } else { self.send_now(outgoing) }
     }
 
+    /// Encodes a packet for the next flush. Returns an event if the connection must close instead.
     pub(crate) fn send_now(&mut self, outgoing: &Outgoing) -> Option<Event> {
+        // Reason codes from 0x80 on are failures. Only MQTT 3 clients are throttled by pausing.
         if let Outgoing::PubRec(_, code) = outgoing
             && code.byte() >= 0x80
             && self.session.is_throttled_by_pausing()

@@ -1,5 +1,8 @@
 //! Polls a connection's event sources in priority order: close requests, outgoing packets, incoming packets, the timer.
 //! `mod.rs` handles the events.
+//!
+//! A *batch* is the work that one poll of the connection does. While a request waits, the connection is *paused*: it
+//! reads further packets ahead into a *backlog* (`read_ahead.rs`), and processes them later.
 
 use crate::{
     connection::{Engine, Step, authentication::poll_auth_result, budget::Budget, pause, pending_step::StepResult},
@@ -24,8 +27,11 @@ const UNSENT_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 enum BatchEnd {
     /// Nothing is ready.
     Idle,
-    SentEnough,
-    ReceivedEnough,
+    /// The budget for sending is spent, and no packet has arrived.
+    SendBudgetSpent,
+    /// The budget for receiving is spent, or the batch is full.
+    ReceiveBudgetSpent,
+    /// The engine must leave the batch for this step.
     Next(Step),
 }
 
@@ -47,13 +53,14 @@ impl<T: Transport> Engine<T> {
     pub(super) fn poll_batch(&mut self, delivery: &LocalDelivery, cx: &mut Context<'_>) -> Poll<Step> {
         self.transport.check_address();
 
-        let (end, was_large) = loop {
-            let (end, was_large) = delivery.in_batch(|batch| (self.handle_ready(batch, cx), batch.is_full()));
+        // Handle one batch. Further ones follow at once only for the last packets of a client that has left.
+        let (end, was_full) = loop {
+            let (end, was_full) = delivery.in_batch(|batch| (self.handle_ready(batch, cx), batch.is_full()));
             self.transport.flush();
             match end {
                 BatchEnd::Next(step) => return Poll::Ready(step),
-                BatchEnd::ReceivedEnough if self.has_last_packets() => {}
-                BatchEnd::ReceivedEnough | BatchEnd::SentEnough | BatchEnd::Idle => break (end, was_large),
+                BatchEnd::ReceiveBudgetSpent if self.has_last_packets() => {}
+                BatchEnd::ReceiveBudgetSpent | BatchEnd::SendBudgetSpent | BatchEnd::Idle => break (end, was_full),
             }
         };
 
@@ -63,9 +70,10 @@ impl<T: Transport> Engine<T> {
             self.broker.publisher.record_waiting(connection, self.has_waiting_publish());
             connection.waiting.set_publishes(self.should_delay_close() && !Mutant::WaitingPublishesNotAwaited.is_on());
 
-            // Behind a full backlog, bytes may never be read.
+            // If the broker has asked, confirm that all received bytes were read. A blocked backlog counts as read too,
+            // because the bytes behind it may never be read.
             connection.waiting.confirm_socket_check(|| {
-                !matches!(end, BatchEnd::ReceivedEnough)
+                !matches!(end, BatchEnd::ReceiveBudgetSpent)
                     && (self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_blocked())
                         || !self.transport.has_unread_bytes())
             });
@@ -75,7 +83,8 @@ impl<T: Transport> Engine<T> {
             }
         }
 
-        if was_large {
+        // Unless the connection is idle, schedule the next batch.
+        if was_full {
             // tokio runs a task that wakes itself dozens of times before it checks the thread's other sockets. The first
             // poll of `yield_now` wakes this task only after that check.
             let _pending = pin!(tokio::task::yield_now()).poll(cx);
@@ -93,38 +102,45 @@ impl<T: Transport> Engine<T> {
             && (self.transport.is_closed() || self.transport.input_ends_with_disconnect())
     }
 
-    /// Each direction has a budget of its own, so that neither starves the other.
+    /// Runs one batch: sends the session's packets and handles the client's, until nothing is ready or a budget is
+    /// spent. Each direction has a budget of its own, so that neither starves the other.
     fn handle_ready(&mut self, batch: &Batch<'_>, cx: &mut Context<'_>) -> BatchEnd {
         let Some(connection) = self.transport.connection().cloned() else { return BatchEnd::Next(Step::Wait) };
         if pause::must_freeze(&connection) {
             return BatchEnd::Next(Step::Freeze);
         }
 
-        let mut sending = Budget::default();
-        let mut receiving = Budget::default();
+        let mut send_budget = Budget::default();
+        let mut receive_budget = Budget::default();
 
-        // The session is polled after a run of messages and acknowledgements, and not between them.
-        let mut is_in_run = false;
+        // Polling the session for outgoing packets takes its lock. That is skipped between consecutive PUBLISH packets,
+        // PUBACK packets and publish outcomes, unless there is something new to send.
+        let mut skip_sending = false;
         let mut has_received = false;
-        while !receiving.is_spent() && !batch.is_full() {
-            is_in_run &= !connection.has_new_messages() && !connection.is_closing() && self.deferred_acks.is_empty();
-            let mut event = if is_in_run { None } else { self.send_ready(&connection, &mut sending, cx) };
+        while !receive_budget.is_spent() && !batch.is_full() {
+            if connection.has_new_messages() || connection.is_closing() || !self.deferred_acks.is_empty() {
+                skip_sending = false;
+            }
+
+            let mut event = if skip_sending { None } else { self.send_ready(&connection, &mut send_budget, cx) };
             if event.is_none() {
                 event = match self.poll_client(cx) {
                     Poll::Ready(wakeup) => self.event_for(wakeup),
-                    Poll::Pending if is_in_run => None,
-                    Poll::Pending if sending.is_spent() => return BatchEnd::SentEnough,
+                    // Sending was skipped, so repeat the loop once more to poll the session.
+                    Poll::Pending if skip_sending => None,
+                    Poll::Pending if send_budget.is_spent() => return BatchEnd::SendBudgetSpent,
                     Poll::Pending => return BatchEnd::Idle,
                 };
             }
 
+            // After a SUBSCRIBE, the packet may have to wait until the retained messages are sent.
             if connection.may_owe_retained() {
                 self.wait_for_retained(&connection, &mut event);
             }
 
-            receiving.count_event(event.as_ref());
+            receive_budget.count_event(event.as_ref());
             has_received |= matches!(event, Some(Event::Packet(_)));
-            is_in_run =
+            skip_sending =
                 matches!(event, Some(Event::Packet(Packet::Publish(_) | Packet::PubAck(_)) | Event::Published { .. }));
 
             if let Some(event) = event
@@ -134,7 +150,8 @@ impl<T: Transport> Engine<T> {
             }
         }
 
-        // A flood never leaves the read buffer empty, which must not postpone the deadline of an authentication.
+        // `poll_client` checks the timer only when no packet is ready, which never happens if the client floods the
+        // connection. Check it here too, so that an authentication deadline still expires.
         if has_received
             && self.timer.poll_expired(cx).is_ready()
             && let step @ Step::End(_) = self.step(Event::TickDuringPacket(batch.now()), batch.now())
@@ -142,7 +159,7 @@ impl<T: Transport> Engine<T> {
             return BatchEnd::Next(step);
         }
 
-        BatchEnd::ReceivedEnough
+        BatchEnd::ReceiveBudgetSpent
     }
 
     /// Sends the session's packets. Returns an event if the broker has a signal, or if a packet cannot be sent.
@@ -159,8 +176,8 @@ impl<T: Transport> Engine<T> {
         loop {
             // If the connection is closing, leave outgoing packets in the session.
             let is_open = !self.transport.is_closed() && !connection.is_closing();
-            let has_room = is_open && !budget.is_spent() && self.transport.poll_write_ready(cx).is_ready();
-            let Poll::Ready(outgoing) = &connection.poll_outgoing(cx, has_room) else { return None };
+            let has_capacity = is_open && !budget.is_spent() && self.transport.poll_write_ready(cx).is_ready();
+            let Poll::Ready(outgoing) = &connection.poll_outgoing(cx, has_capacity) else { return None };
             budget.count_sent(outgoing);
 
             if let Some(event) = self.send(outgoing) {
@@ -184,11 +201,12 @@ impl<T: Transport> Engine<T> {
     pub(crate) async fn next_event_before_connack(&mut self) -> Event {
         self.rearm_timer();
         let authentication = &mut self.authentication;
+        let is_open = false;
         let event = tokio::select! {
             biased;
             () = self.closing.wait() => Event::Close(self.node_close_reason()),
             event = self.transport.receive() => event,
-            answer = poll_fn(|cx| poll_auth_result(authentication, false, cx)) => answer,
+            answer = poll_fn(|cx| poll_auth_result(authentication, is_open, cx)) => answer,
             () = self.timer.expired() => Event::Tick,
             () = self.transport.wait_for_eviction(&mut self.socket, &self.broker) => {
                 self.is_evicted = true;
@@ -215,25 +233,28 @@ impl<T: Transport> Engine<T> {
             return Poll::Ready(Wakeup::Event(Event::Published { receipt, outcome }));
         }
 
+        // The connection is already open, so this is a re-authentication.
+        let is_open = true;
         if self.authentication.is_some()
-            && let Poll::Ready(answer) = poll_auth_result(&mut self.authentication, true, cx)
+            && let Poll::Ready(answer) = poll_auth_result(&mut self.authentication, is_open, cx)
         {
             return Poll::Ready(Wakeup::Event(answer));
         }
 
+        // In each of the next four cases, the client's next request cannot be processed yet.
         if self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_discarding()) {
             return self.poll_while_paused(cx);
         }
 
-        if let Some(first) = &mut self.pending_step {
-            if let Poll::Ready(done) = first.poll(cx) {
+        if let Some(step) = &mut self.pending_step {
+            if let Poll::Ready(done) = step.poll(cx) {
                 return Poll::Ready(Wakeup::PendingStep(done));
             }
             return self.poll_while_paused(cx);
         }
 
-        if let Some(slowed) = &mut self.throttled {
-            if slowed.retry_delay.as_mut().poll(cx).is_ready() {
+        if let Some(throttled) = &mut self.throttled {
+            if throttled.retry_delay.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Wakeup::Retry);
             }
             return self.poll_while_paused(cx);
@@ -243,6 +264,7 @@ impl<T: Transport> Engine<T> {
             return self.poll_while_paused(cx);
         }
 
+        // The packets that were read during a pause come before those in the socket.
         if self.read_ahead.is_some()
             && let Some(event) = self.next_from_backlog()
         {
@@ -258,10 +280,12 @@ impl<T: Transport> Engine<T> {
             });
         }
 
+        // No complete packet is left. If part of one has arrived, the tick reports when, because that counts as
+        // activity.
         self.end_read_ahead();
         std::task::ready!(self.timer.poll_expired(cx));
         Poll::Ready(Wakeup::Event(match self.buffered_bytes_read_time() {
-            Some(last_bytes) => Event::TickDuringPacket(last_bytes),
+            Some(last_read_at) => Event::TickDuringPacket(last_read_at),
             None => Event::Tick,
         }))
     }
@@ -272,10 +296,10 @@ impl<T: Transport> Engine<T> {
 
     /// If the read buffer is not empty, returns the time at which its latest bytes arrived.
     pub(super) fn buffered_bytes_read_time(&self) -> Option<BootTime> {
-        let is_amid = self.transport.has_buffered_input();
+        let has_buffered_input = self.transport.has_buffered_input();
         let ago = self.transport.since_last_read()?;
         let ago_ms = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
-        is_amid.then(|| BootTime(self.now().0.saturating_sub(ago_ms)))
+        if has_buffered_input { Some(BootTime(self.now().0.saturating_sub(ago_ms))) } else { None }
     }
 }
 

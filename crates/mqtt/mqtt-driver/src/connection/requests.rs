@@ -1,5 +1,8 @@
 //! The connection's side of PUBLISH, SUBSCRIBE and UNSUBSCRIBE: passes them to the broker, throttles and retries them,
 //! and reports the outcome to the state machine.
+//!
+//! A `Receipt` identifies the QoS 1 or 2 PUBLISH that must be acknowledged. The *pending step* is the one request whose
+//! asynchronous work must finish before the client's next request is processed.
 
 use crate::{
     connection::{
@@ -63,9 +66,9 @@ impl<T: Transport> Engine<T> {
     pub(super) fn wait_for_retained(&mut self, connection: &Arc<Connection>, event: &mut Option<Event>) {
         let Some(Event::Packet(packet)) = event else { return };
 
-        // Only a ping or an acknowledgement arrives while another request waits.
-        let is_next = self.pending_step.is_none() && self.throttled.is_none();
-        if !is_next || !self.retained_order.applies_to(packet) || Mutant::RetainedReadNotAwaited.is_on() {
+        // If another request is waiting, this packet is a ping or an acknowledgement, which need not wait.
+        let is_other_waiting = self.pending_step.is_some() || self.throttled.is_some();
+        if is_other_waiting || !self.retained_order.applies_to(packet) || Mutant::RetainedReadNotAwaited.is_on() {
             return;
         }
 
@@ -83,15 +86,15 @@ impl<T: Transport> Engine<T> {
 
     /// Passes a PUBLISH to the broker, unless it must first wait for the will of the client's previous connection.
     pub(crate) fn publish(&mut self, message: &Arc<Message>, receipt: Option<Receipt>) -> Option<Event> {
-        if let Some(published) = self.claim.as_ref()?.will_wait(&message.topic) {
+        if let Some(will_wait) = self.claim.as_ref()?.will_wait(&message.topic) {
             self.pending_step =
-                Some(Box::new(PendingStep::PreviousWill { message: message.clone(), receipt, published }));
+                Some(Box::new(PendingStep::PreviousWill { message: message.clone(), receipt, published: will_wait }));
             return None;
         }
 
         self.queue_full_retries = 0;
-        let published = self.broker.publisher.publish(self.transport.connection()?, message, receipt);
-        self.handle_publish_result(message, receipt, published)
+        let progress = self.broker.publisher.publish(self.transport.connection()?, message, receipt);
+        self.handle_publish_result(message, receipt, progress)
     }
 
     /// Converts the broker's result for a publish into the connection's next event. Returns `None` if the publish is
@@ -102,6 +105,7 @@ impl<T: Transport> Engine<T> {
         receipt: Option<Receipt>,
         progress: PublishProgress,
     ) -> Option<Event> {
+        // A message that is not dispatched yet holds back the client's later requests.
         let progress = match progress {
             PublishProgress::Preparing(steps) => {
                 self.pending_step = Some(Box::new(PendingStep::Publish { message: message.clone(), receipt, steps }));
@@ -120,6 +124,7 @@ impl<T: Transport> Engine<T> {
             return None;
         }
 
+        // The publish is not retried, so a rejection is final and is recorded.
         match progress {
             PublishProgress::Complete(PublishOutcome::NotAuthorized) if self.broker.packet_traces.is_active() => {
                 self.tracer().denied_publish(&message.topic);
@@ -130,6 +135,7 @@ impl<T: Transport> Engine<T> {
             _ => {}
         }
 
+        // A QoS 0 publish has no receipt and is finished. Any other is acknowledged after the client's earlier ones.
         let receipt = receipt?;
         let outcome = self.pending_outcomes.resolve_or_enqueue(receipt, progress)?;
         Some(Event::Published { receipt, outcome })
@@ -172,8 +178,8 @@ impl<T: Transport> Engine<T> {
         let connection = self.transport.connection()?;
         match request {
             ThrottledRequest::Publish(message, receipt) => {
-                let published = self.broker.publisher.publish_authorized(connection, &message, Some(receipt));
-                self.handle_publish_result(&message, Some(receipt), published)
+                let progress = self.broker.publisher.publish_authorized(connection, &message, Some(receipt));
+                self.handle_publish_result(&message, Some(receipt), progress)
             }
             ThrottledRequest::Unsubscribe(packet_id, filters, user) => {
                 let answers = self.broker.subscriber.unsubscribe_admitted(connection, &filters, &user);
@@ -188,6 +194,7 @@ impl<T: Transport> Engine<T> {
         filters: Vec<String>,
         user: UserProperties,
     ) -> Option<Event> {
+        // Usually no preparation is needed. It is if the UNSUBSCRIBE changes the path on which messages are delivered.
         let Some(prepared) = self.broker.subscriber.prepare_unsubscribe(self.transport.connection()?, &filters) else {
             return self.unsubscribe(packet_id, filters, user);
         };
@@ -258,8 +265,8 @@ impl<T: Transport> Engine<T> {
     /// event.
     pub(crate) fn complete_pending_step(&mut self, done: StepResult) -> Option<Event> {
         match (*self.pending_step.take()?, done) {
-            (PendingStep::Publish { message, receipt, .. }, StepResult::Dispatched(published)) => {
-                self.handle_publish_result(&message, receipt, published)
+            (PendingStep::Publish { message, receipt, .. }, StepResult::Dispatched(progress)) => {
+                self.handle_publish_result(&message, receipt, progress)
             }
             (
                 PendingStep::Subscribe { packet_id, subscription_id, filters, .. },
@@ -283,11 +290,13 @@ impl<T: Transport> Engine<T> {
                 self.publish(&message, receipt)
             }
             (step @ PendingStep::PreviousWill { .. }, _) => {
-                // `finish` fails the publish.
+                // The previous connection's will may still be unpublished, so this connection must close. The step is
+                // put back so that `finish` fails its publish.
                 self.pending_step = Some(Box::new(step));
                 Some(Event::ConnectionLost)
             }
             (PendingStep::PathChange { packet_id, filters, user, .. }, _) => self.unsubscribe(packet_id, filters, user),
+            // Only an UNSUBSCRIBE whose commit failed gets here.
             (_, StepResult::Committed(_)) => Some(Event::Close(CloseReason::NodeLost)),
             // This case cannot occur, because the type of a result always matches the pending operation.
             (_, StepResult::SubscribeResults(_) | StepResult::Dispatched(_) | StepResult::WaitCancelled) => None,
