@@ -76,6 +76,7 @@ enum StoredChoice {
 }
 
 impl Recipients {
+    /// Returns true if the stored form needs the `WithConditions` variant.
     fn has_conditions(&self) -> bool {
         !self.conditions.is_empty() || self.routes_index != LogIndex(0)
     }

@@ -71,7 +71,7 @@ impl AppliedSequences {
         self.0.get(&(record.stream.clone(), target.cloned())).is_some_and(|stream| stream.contains(record.number))
     }
 
-    /// Returns false for a duplicate.
+    /// Marks the record as applied to `target` by the log entry at `index`. Returns false for a duplicate.
     pub(crate) fn insert(&mut self, record: &RecordSequence, target: Option<&SpoolId>, index: LogIndex) -> bool {
         let stream = self.0.entry((record.stream.clone(), target.cloned())).or_default();
         if stream.contains(record.number) {
@@ -83,15 +83,18 @@ impl AppliedSequences {
         stream.young.remove_blocks_before(stream.removed_before);
         stream.old.remove_blocks_before(stream.removed_before);
 
+        // When the young generation is full, it replaces the old one, whose numbers are forgotten.
         if stream.young.0.len() >= GENERATION_BLOCKS_MAX {
             stream.old = std::mem::take(&mut stream.young);
         }
 
         stream.young.insert(record.number);
+
+        // Evict the least recently used stream.
         if self.0.len() > STREAMS_MAX
-            && let Some(idle) = self.0.iter().min_by_key(|(_, stream)| stream.used_at).map(|(key, _)| key.clone())
+            && let Some(oldest_key) = self.0.iter().min_by_key(|(_, stream)| stream.used_at).map(|(key, _)| key.clone())
         {
-            self.0.remove(&idle);
+            self.0.remove(&oldest_key);
         }
 
         true

@@ -133,21 +133,21 @@ impl Clients<'_> {
 
     /// Returns the next page of clients that match the filter, ordered by client id.
     #[must_use]
-    pub fn page(&self, filter: &ClientFilter, from: Option<&PageCursor>, limits: ClientPageLimits) -> ClientPage {
+    pub fn page(&self, filter: &ClientFilter, cursor: Option<&PageCursor>, limits: ClientPageLimits) -> ClientPage {
         // The scan starts at the cursor or at the prefix, whichever comes later.
-        let start = match from {
+        let start = match cursor {
             Some(cursor) if cursor.after.as_str() >= filter.prefix.as_str() => Bound::Excluded(cursor.after.as_str()),
             _ => Bound::Included(filter.prefix.as_str()),
         };
-        let skipped_prefix = match from {
+        let skipped_prefix = match cursor {
             Some(cursor) if cursor.and_all_it_begins => Some(cursor.after.as_str()),
             _ => None,
         };
 
         let mut page = ClientPage::default();
-        let mut bytes = 0;
+        let mut page_bytes = 0;
         let mut last_scanned: Option<&ClientId> = None;
-        for (scanned, (client_id, record)) in self.records.range(start).enumerate() {
+        for (scanned_count, (client_id, record)) in self.records.range(start).enumerate() {
             if !client_id.as_str().starts_with(&filter.prefix) {
                 break;
             }
@@ -155,16 +155,18 @@ impl Clients<'_> {
             let is_skipped = skipped_prefix.is_some_and(|prefix| client_id.as_str().starts_with(prefix));
             let is_match = !is_skipped && filter.accepts(record, self.real_time);
 
-            // The page is cut off only when a matching client does not fit, which proves that another page follows.
+            // The page counts as full only when a further client matches. A listing that ends exactly at the client
+            // limit therefore needs no empty last page.
             let is_full = is_match && page.clients.len() >= limits.clients.max(1);
-            if is_full || scanned >= limits.records_scanned.max(1) || bytes >= limits.bytes.max(1) {
+            let has_reached_limit = scanned_count >= limits.records_scanned.max(1) || page_bytes >= limits.bytes.max(1);
+            if is_full || has_reached_limit {
                 page.next = last_scanned.cloned();
                 break;
             }
 
             last_scanned = Some(client_id);
             if is_match {
-                bytes += client_id.as_str().len() + record.username().len();
+                page_bytes += client_id.as_str().len() + record.username().len();
                 page.clients.push(ClientSummary::from_record(client_id, record, self.real_time));
             }
         }
@@ -177,9 +179,9 @@ impl ClientPage {
     /// Merges the pages of all partitions into one page of at most `clients_max` clients. The result covers only the id
     /// range that every partition has scanned.
     #[must_use]
-    pub fn merged(parts: Vec<ClientPage>, clients_max: usize) -> ClientPage {
-        let mut next = parts.iter().filter_map(|part| part.next.clone()).min();
-        let mut clients: Vec<ClientSummary> = parts.into_iter().flat_map(|part| part.clients).collect();
+    pub fn merged(partition_pages: Vec<ClientPage>, clients_max: usize) -> ClientPage {
+        let mut next = partition_pages.iter().filter_map(|page| page.next.clone()).min();
+        let mut clients: Vec<ClientSummary> = partition_pages.into_iter().flat_map(|page| page.clients).collect();
 
         // Drop clients beyond the lowest cursor of all partitions, because some partition has not scanned that id range
         // yet.

@@ -42,25 +42,25 @@ impl PartitionState {
         self.records.range(start)
     }
 
-    /// Scans up to `records` records after `client` (or from the start) for online claims of `owner`. Returns the
-    /// claims and the last client scanned, or `None` at the end. The limit lets the state machine apply log entries
-    /// between calls.
+    /// Scans up to `records_max` records that follow the id `after`, or the first ones, for online claims of `owner`.
+    /// Returns the claims and the last client scanned, or `None` at the end. The limit lets the state machine apply log
+    /// entries between calls.
     #[must_use]
     pub fn claims_after(
         &self,
         owner: Owner,
-        client: Option<&ClientId>,
-        records: usize,
+        after: Option<&ClientId>,
+        records_max: usize,
     ) -> (Vec<(ClientId, Epoch)>, Option<ClientId>) {
-        let start = client.map_or(Bound::Unbounded, |client| Bound::Excluded(client.as_str()));
-        let scanned: Vec<_> = self.clients_from(start).take(records).collect();
+        let start = after.map_or(Bound::Unbounded, |after| Bound::Excluded(after.as_str()));
+        let scanned: Vec<_> = self.clients_from(start).take(records_max).collect();
         let claims = scanned
             .iter()
             .filter(|(_, record)| record.owner == owner && record.online())
             .map(|(client_id, record)| ((*client_id).clone(), record.epoch))
             .collect();
 
-        let is_at_end = scanned.len() < records;
+        let is_at_end = scanned.len() < records_max;
         let resume_after = if is_at_end { None } else { scanned.last().map(|(client_id, _)| (*client_id).clone()) };
         (claims, resume_after)
     }
@@ -194,8 +194,9 @@ impl PartitionState {
         &self.watches
     }
 
-    /// Returns the former owners and the watchers that may assume an outdated location of the client, if there are any.
-    /// The result lists no wills.
+    /// Returns the client's observers: the incarnations that may still assume its previous location. They are the
+    /// owners of its recently revoked claims, and the watchers, which may have cached the location. Returns `None` if
+    /// there are none. The result lists no wills.
     #[must_use]
     pub fn observers_of(&self, client_id: &ClientId) -> Option<ClaimHistory> {
         if !self.watches.is_active {

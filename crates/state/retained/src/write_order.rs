@@ -13,7 +13,8 @@ const PERIOD_MS: u64 = 60_000;
 /// A period ends early with this many writers. Replicas must agree on both values.
 const PERIOD_WRITERS_MAX: usize = 1 << 18;
 
-/// The place of a write among those of its client. The node of a connection keeps the order within one position.
+/// Orders a client's writes: the connection's epoch, followed by one bit that is set for a will. All publishes of one
+/// connection have the same position, and its node keeps them in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct WritePosition(u64);
 
@@ -68,11 +69,14 @@ impl RecentWriters {
         if self.is_empty() {
             self.period_start = at;
         }
+
+        // A writer from the previous period moves to the current one, and keeps its position.
         let latest = self.current.entry(writer).or_insert_with(|| self.previous.remove(&writer).unwrap_or(position));
         *latest = position.max(*latest);
         *latest == position
     }
 
+    /// Starts a new period if the current one is over or full. The writers of the previous period are then forgotten.
     pub(crate) fn expire(&mut self, at: ClusterTime) {
         if !self.is_empty() && (at.since(self.period_start) >= PERIOD_MS || self.current.len() >= PERIOD_WRITERS_MAX) {
             self.previous = std::mem::take(&mut self.current);

@@ -70,21 +70,25 @@ impl GroupDestinations {
         self.qos_0.members().filter(|(_, is_connected)| *is_connected).map(|(node, _)| node)
     }
 
-    /// Returns false if one node chooses among all members, and knows their loads anyway.
+    /// Returns true if choosing a member requires the loads that other nodes report. That is not the case if there is
+    /// only one member, or if all members are on one node and none has an inbox.
     pub(crate) fn needs_loads(&self) -> bool {
-        let is_inbox = |(home, _)| matches!(home, Destination::Inboxes(_));
+        let is_inbox = |(destination, _)| matches!(destination, Destination::Inboxes(_));
         self.qos_0.weight() > 1 && (self.nodes().count() > 1 || self.qos_1_and_2.members().any(is_inbox))
     }
 
-    pub(crate) fn set(&mut self, home: Destination, members: Members) {
+    /// Replaces the member counts of one node or inbox group.
+    pub(crate) fn set(&mut self, destination: Destination, members: Members) {
         self.preference = None;
         self.clear_used();
 
-        self.qos_1_and_2.set_member(home, members.count, members.offline);
-        match home {
+        self.qos_1_and_2.set_member(destination, members.count, members.offline);
+        match destination {
+            // QoS 0 messages are never routed to an inbox group.
             Destination::Inboxes(_) => {}
-            _ if members.offline && members.qos_0_only > 0 => self.qos_0.set(home, members.qos_0_only),
-            _ => self.qos_0.set_member(home, members.total(), members.offline),
+            // Only the QoS 0 members are connected, so the offline members are not counted.
+            _ if members.offline && members.qos_0_only > 0 => self.qos_0.set(destination, members.qos_0_only),
+            _ => self.qos_0.set_member(destination, members.total(), members.offline),
         }
     }
 

@@ -4,6 +4,9 @@
 //! A peer whose routes are unknown is assumed to match every topic, so that a node that has just started does not lose
 //! the messages it accepts. A peer's routes belong to one incarnation: a newer incarnation replaces them, and a fence
 //! drops them.
+//!
+//! A `group` of type `InboxGroup` is a Raft group that stores inboxes. A `group` that is a string is the key of a
+//! shared subscription.
 
 use crate::{
     Affinity, ConditionCache, Group, Preference, Route, RouteChange, RouteDigest, RouteMatches, RouteSnapshot,
@@ -89,16 +92,16 @@ impl PeerRoutes {
     /// Sets the peers and their current incarnations. Drops the routes of unlisted nodes and fences earlier
     /// incarnations. A serving peer matches every topic until it announces its routes.
     pub fn set_peers(&mut self, peers: &BTreeMap<NodeId, Option<Incarnation>>) {
-        let gone: Vec<NodeId> = self.peers.keys().filter(|node| !peers.contains_key(node)).copied().collect();
-        for node in gone {
+        let unlisted: Vec<NodeId> = self.peers.keys().filter(|node| !peers.contains_key(node)).copied().collect();
+        for node in unlisted {
             self.drop_routes(node);
             self.peers.remove(&node);
         }
 
         for (node, alive) in peers {
             self.peers.entry(*node).or_default().alive = *alive;
-            if let Some(Incarnation(alive)) = *alive {
-                self.fence(*node, Incarnation(alive.saturating_sub(1)));
+            if let Some(Incarnation(current)) = *alive {
+                self.fence(*node, Incarnation(current.saturating_sub(1)));
             }
         }
     }
@@ -125,14 +128,15 @@ impl PeerRoutes {
             return UpdateOutcome::Stale;
         }
 
-        let Some(sequence) = peer.sequence.filter(|_| change.incarnation == peer.incarnation) else {
+        // A change can be applied only on top of a snapshot from the same incarnation.
+        let Some(last_applied) = peer.sequence.filter(|_| change.incarnation == peer.incarnation) else {
             return UpdateOutcome::NeedsSnapshot;
         };
-        if change.sequence <= sequence {
+        if change.sequence <= last_applied {
             return UpdateOutcome::InSync;
         }
 
-        if change.sequence > sequence + 1 {
+        if change.sequence > last_applied + 1 {
             return UpdateOutcome::NeedsSnapshot;
         }
 
@@ -144,12 +148,13 @@ impl PeerRoutes {
     /// Installs a snapshot of a peer's routes.
     pub fn install(&mut self, from: NodeId, snapshot: &RouteSnapshot) -> UpdateOutcome {
         let Some(peer) = self.peers.get(&from) else { return UpdateOutcome::Stale };
-        let older = snapshot.incarnation == peer.incarnation && peer.sequence.is_some_and(|s| s > snapshot.sequence);
         if snapshot.incarnation < peer.incarnation || snapshot.incarnation <= peer.fenced {
             return UpdateOutcome::Stale;
         }
 
-        if older {
+        let has_newer_routes = snapshot.incarnation == peer.incarnation
+            && peer.sequence.is_some_and(|applied| applied > snapshot.sequence);
+        if has_newer_routes {
             return UpdateOutcome::InSync;
         }
 
@@ -174,14 +179,14 @@ impl PeerRoutes {
             return UpdateOutcome::Stale;
         }
 
-        let known = peer.sequence.map(|sequence| (peer.incarnation, sequence, peer.digest));
-        match known {
-            Some((incarnation, sequence, _)) if incarnation == received.incarnation && sequence > received.sequence => {
-                UpdateOutcome::InSync
-            }
-            Some(known) if known == (received.incarnation, received.sequence, received.digest) => UpdateOutcome::InSync,
-            _ => UpdateOutcome::NeedsSnapshot,
+        let Some(last_applied) = peer.sequence else { return UpdateOutcome::NeedsSnapshot };
+        if peer.incarnation != received.incarnation {
+            return UpdateOutcome::NeedsSnapshot;
         }
+
+        let is_digest_outdated = last_applied > received.sequence;
+        let is_identical = last_applied == received.sequence && peer.digest == received.digest;
+        if is_digest_outdated || is_identical { UpdateOutcome::InSync } else { UpdateOutcome::NeedsSnapshot }
     }
 
     /// Returns true if the peer's routes are known for this incarnation or a later one.
@@ -202,37 +207,42 @@ impl PeerRoutes {
     /// Like [`Self::matching_routes`], but the caller must resolve [`RouteMatches::patterns`].
     #[must_use]
     pub fn matching_routes_unresolved(&self, topic: &str, qos: QoS) -> RouteMatches {
-        let unknown = |(node, peer): (&NodeId, &Peer)| {
-            let unannounced = peer.sequence.is_none() && peer.alive.is_some_and(|alive| alive > peer.fenced);
-            unannounced.then_some(*node)
+        // A serving peer that has not announced its routes yet matches every topic.
+        let node_if_unannounced = |(node, peer): (&NodeId, &Peer)| {
+            let is_serving = peer.alive.is_some_and(|alive| alive > peer.fenced);
+            (is_serving && peer.sequence.is_none()).then_some(*node)
         };
 
-        let unannounced: BTreeSet<NodeId> = self.peers.iter().filter_map(unknown).collect();
-        let mut interested = RouteMatches { nodes: unannounced.clone(), unannounced, ..RouteMatches::default() };
-        self.add_inbox_matches(topic, qos, &mut interested);
-        self.add_peer_matches(topic, qos, &mut interested);
-        interested.patterns = self.patterns.matches(topic, qos, |group| {
-            interested.inbox_indexes.insert(group, self.inbox_indexes.get(&group).copied().unwrap_or_default());
+        let unannounced: BTreeSet<NodeId> = self.peers.iter().filter_map(node_if_unannounced).collect();
+        let mut matches = RouteMatches { nodes: unannounced.clone(), unannounced, ..RouteMatches::default() };
+
+        self.add_inbox_matches(topic, qos, &mut matches);
+        self.add_peer_matches(topic, qos, &mut matches);
+        matches.patterns = self.patterns.matches(topic, qos, |group| {
+            matches.inbox_indexes.insert(group, self.inbox_indexes.get(&group).copied().unwrap_or_default());
         });
 
+        // Add the conditions of the matching shared subscriptions, which the caller evaluates.
         let with_condition =
             |group: &Arc<str>| Some((Arc::clone(group), Arc::clone(self.group_conditions.get(group)?)));
         if !self.group_conditions.is_empty() {
-            interested.group_conditions = interested.groups.iter().filter_map(with_condition).collect();
+            matches.group_conditions = matches.groups.iter().filter_map(with_condition).collect();
         }
 
-        interested
+        matches
     }
 
-    fn add_inbox_matches(&self, topic: &str, qos: QoS, interested: &mut RouteMatches) {
-        let index_of = |group| self.inbox_indexes.get(&group).copied().unwrap_or_default();
+    /// Adds the inbox groups whose routes match. If a match depends on a QoS 0 route or a condition, also records the
+    /// log index up to which the group's routes are known, because the group needs it to apply the message.
+    fn add_inbox_matches(&self, topic: &str, qos: QoS, matches: &mut RouteMatches) {
+        let known_index_of = |group| self.inbox_indexes.get(&group).copied().unwrap_or_default();
         if qos != QoS::AtMostOnce || self.has_qos_0_inboxes {
             self.inboxes.for_each_match(topic, |group, queues_qos_0| {
                 if queues_qos_0 {
-                    interested.inbox_indexes.insert(group, index_of(group));
+                    matches.inbox_indexes.insert(group, known_index_of(group));
                 }
                 if queues_qos_0 || qos != QoS::AtMostOnce {
-                    interested.inboxes.insert(group);
+                    matches.inboxes.insert(group);
                 }
             });
         }
@@ -241,21 +251,28 @@ impl PeerRoutes {
             return;
         }
 
-        self.shared_in_inboxes.for_each_match(topic, |(_, group), ()| {
-            interested.groups.insert(Arc::clone(group));
+        // Shared and conditional subscriptions in inboxes receive only QoS 1 and 2 messages.
+        self.shared_in_inboxes.for_each_match(topic, |(_, share_key), ()| {
+            matches.groups.insert(Arc::clone(share_key));
         });
         self.conditional_inboxes.for_each_match(topic, |key, condition| {
-            interested.inbox_conditions.insert(*key, Arc::clone(condition));
-            interested.inbox_indexes.insert(key.0, index_of(key.0));
+            matches.inbox_conditions.insert(*key, Arc::clone(condition));
+            let inbox_group = key.0;
+            matches.inbox_indexes.insert(inbox_group, known_index_of(inbox_group));
         });
     }
 
-    fn add_peer_matches(&self, topic: &str, qos: QoS, interested: &mut RouteMatches) {
-        let applies = |qos_0_only: bool| !qos_0_only || qos == QoS::AtMostOnce;
-        self.nodes
-            .for_each_match(topic, |node, qos_0_only| interested.nodes.extend(applies(qos_0_only).then_some(node)));
-        self.shared_on_nodes.for_each_match(topic, |(_, group), qos_0_only| {
-            interested.groups.extend(applies(*qos_0_only).then(|| Arc::clone(group)));
+    fn add_peer_matches(&self, topic: &str, qos: QoS, matches: &mut RouteMatches) {
+        let accepts_qos = |qos_0_only: bool| !qos_0_only || qos == QoS::AtMostOnce;
+        self.nodes.for_each_match(topic, |node, qos_0_only| {
+            if accepts_qos(qos_0_only) {
+                matches.nodes.insert(node);
+            }
+        });
+        self.shared_on_nodes.for_each_match(topic, |(_, share_key), qos_0_only| {
+            if accepts_qos(*qos_0_only) {
+                matches.groups.insert(Arc::clone(share_key));
+            }
         });
     }
 
@@ -270,34 +287,35 @@ impl PeerRoutes {
 
     /// Sets a route of an inbox group. A count of 0 removes the route. A non-shared `offline` route also matches
     /// QoS 0 messages.
-    pub fn set_inbox_route(&mut self, inboxes: InboxGroup, filter: &str, count: u32, offline: bool) {
+    pub fn set_inbox_route(&mut self, inbox_group: InboxGroup, filter: &str, count: u32, offline: bool) {
         let (filter, condition) = split_condition(filter);
-        if let Some((_, bare)) = split_shared(filter) {
-            let group = Arc::from(filter);
+        if let Some((_, topic_filter)) = split_shared(filter) {
+            let share_key = Arc::from(filter);
             self.set_members(
-                &group,
+                &share_key,
                 condition,
-                Destination::Inboxes(inboxes),
+                Destination::Inboxes(inbox_group),
                 Members { count, offline, qos_0_only: 0 },
             );
 
             if count == 0 {
-                self.shared_in_inboxes.remove(&(inboxes, group), bare);
+                self.shared_in_inboxes.remove(&(inbox_group, share_key), topic_filter);
             } else {
-                self.shared_in_inboxes.add((inboxes, group), bare, ());
+                self.shared_in_inboxes.add((inbox_group, share_key), topic_filter, ());
             }
         } else if let Some(text) = condition {
-            let key = (inboxes, ConditionId::of(text));
+            let key = (inbox_group, ConditionId::of(text));
             if count == 0 {
                 self.conditional_inboxes.remove(&key, filter);
             } else {
                 self.conditional_inboxes.add(key, filter, self.cache.compile(text));
             }
         } else if let Some(pattern) = IdPattern::from_route_key(filter) {
-            self.patterns.set_inboxes(inboxes, pattern, (count > 0).then_some(offline));
+            self.patterns.set_inboxes(inbox_group, pattern, (count > 0).then_some(offline));
         } else {
+            // For a non-shared route, `offline` means that it also matches QoS 0 messages.
             self.has_qos_0_inboxes |= offline && count > 0;
-            self.inboxes.set(inboxes, filter, (count > 0).then_some(offline));
+            self.inboxes.set(inbox_group, filter, (count > 0).then_some(offline));
         }
     }
 
@@ -319,7 +337,7 @@ impl PeerRoutes {
     /// Returns the nodes and inbox groups whose members of a shared subscription can receive messages with this QoS.
     #[must_use]
     pub fn group(&self, group: &str, qos: QoS) -> Option<&Group<Destination>> {
-        self.groups.get(group).map(|homes| homes.for_qos(qos))
+        self.groups.get(group).map(|destinations| destinations.for_qos(qos))
     }
 
     #[must_use]
@@ -327,24 +345,28 @@ impl PeerRoutes {
         self.groups.get(group)
     }
 
-    /// Returns the shared subscriptions after the key `after` that were used since a call last returned them, or that
-    /// pass over a member. Together they have at most `members_max` members, and one that alone has more is never
+    /// Returns the shared subscriptions whose members' loads must be requested, beginning after the key `after`, and
+    /// clears their used marks. A subscription qualifies if it has routed a message since it was last returned, or if
+    /// it has a preference, which skips some member.
+    ///
+    /// The returned subscriptions have at most `members_max` members in total. One that has more on its own is never
     /// returned.
     #[must_use]
     pub fn take_used_shares(&self, after: &str, members_max: u64) -> UsedShares {
         let mut used = UsedShares::default();
-        let mut total = 0;
+        let mut total_members = 0;
 
         let groups = self.groups.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
         for (key, group) in groups.filter(|(_, group)| group.is_used() || group.preference.is_some()) {
-            // Such a subscription stays marked, so that its messages request nothing.
             let members = group.for_qos(QoS::AtMostOnce).weight();
+
+            // A skipped subscription stays marked as used, so that its next messages do not trigger another request.
             if !group.needs_loads() || members > members_max {
                 continue;
             }
 
-            total += members;
-            if total > members_max {
+            total_members += members;
+            if total_members > members_max {
                 used.has_more = true;
                 break;
             }
@@ -368,62 +390,71 @@ impl PeerRoutes {
         group: &str,
         qos: QoS,
         strategy: Strategy,
-        draw: SelectionInput,
+        input: SelectionInput,
         tried: &BTreeSet<Destination>,
     ) -> Option<Destination> {
-        let node = |home: &Destination| cluster_wide_id(*home, self.me);
-        self.group(group, qos)?.choose_ranked(strategy, draw, tried, node)
+        let id_of = |destination: &Destination| cluster_wide_id(*destination, self.me);
+        self.group(group, qos)?.choose_ranked(strategy, input, tried, id_of)
     }
 
     /// Selects the node or inbox group that receives all of a shared subscription's messages about one client. `me` is
     /// this node.
     #[must_use]
-    pub fn choose_by_affinity(&self, group: &str, of: Affinity, me: NodeId) -> Option<Destination> {
-        let name = |home: &Destination| cluster_wide_id(*home, me);
-        self.group(group, QoS::AtLeastOnce)?.choose_by_affinity(of, name)
+    pub fn choose_by_affinity(&self, group: &str, affinity: Affinity, me: NodeId) -> Option<Destination> {
+        let id_of = |destination: &Destination| cluster_wide_id(*destination, me);
+        self.group(group, QoS::AtLeastOnce)?.choose_by_affinity(affinity, id_of)
     }
 
+    /// Adds, changes or removes one route of a peer, and updates this node's digest of that peer's routes.
     fn set(&mut self, node: NodeId, route: &Route) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let members = Members { count: route.count, offline: route.offline, qos_0_only: route.qos_0_only };
         let (key, condition) = split_condition(&route.filter);
+
         let Some((_, filter)) = split_shared(key) else {
+            // The route is not shared. Its value is whether it matches only QoS 0, and `None` removes it.
             let qos_0_only = (members.total() > 0).then_some(members.count == 0);
-            let before = match IdPattern::from_route_key(&route.filter) {
+            let previous = match IdPattern::from_route_key(&route.filter) {
                 Some(pattern) => self.patterns.set_node(node, pattern, qos_0_only),
                 None => self.nodes.set(node, &route.filter, qos_0_only),
             };
 
-            let before = before.map(Members::non_shared).unwrap_or_default();
-            peer.digest ^= route_hash(&route.filter, before) ^ route_hash(&route.filter, members);
+            let previous = previous.map(Members::non_shared).unwrap_or_default();
+            peer.digest ^= route_hash(&route.filter, previous) ^ route_hash(&route.filter, members);
             return;
         };
 
-        let text: Arc<str> = key.into();
-        let before = match members.total() {
-            0 => peer.shared.remove(&text),
-            _ => peer.shared.insert(Arc::clone(&text), members),
+        let share_key: Arc<str> = key.into();
+        let previous = match members.total() {
+            0 => peer.shared.remove(&share_key),
+            _ => peer.shared.insert(Arc::clone(&share_key), members),
         };
-        peer.digest ^= route_hash(&text, before.unwrap_or_default()) ^ route_hash(&text, members);
+        peer.digest ^= route_hash(&share_key, previous.unwrap_or_default()) ^ route_hash(&share_key, members);
 
-        let interest = (node, Arc::clone(&text));
+        let table_key = (node, Arc::clone(&share_key));
         if members.total() == 0 {
-            self.shared_on_nodes.remove(&interest, filter);
+            self.shared_on_nodes.remove(&table_key, filter);
         } else {
-            self.shared_on_nodes.add(interest, filter, members.count == 0);
+            self.shared_on_nodes.add(table_key, filter, members.count == 0);
         }
 
-        self.set_members(&text, condition, Destination::Peer(node), members);
+        self.set_members(&share_key, condition, Destination::Peer(node), members);
     }
 
-    fn set_members(&mut self, text: &Arc<str>, condition: Option<&str>, home: Destination, members: Members) {
-        let group = self.groups.entry(Arc::clone(text)).or_default();
-        group.set(home, members);
+    fn set_members(
+        &mut self,
+        share_key: &Arc<str>,
+        condition: Option<&str>,
+        destination: Destination,
+        members: Members,
+    ) {
+        let group = self.groups.entry(Arc::clone(share_key)).or_default();
+        group.set(destination, members);
         if group.is_empty() {
-            self.groups.remove(text);
-            self.group_conditions.remove(text);
+            self.groups.remove(share_key);
+            self.group_conditions.remove(share_key);
         } else if let Some(condition) = condition {
-            self.group_conditions.entry(Arc::clone(text)).or_insert_with(|| self.cache.compile(condition));
+            self.group_conditions.entry(Arc::clone(share_key)).or_insert_with(|| self.cache.compile(condition));
         }
     }
 
@@ -436,16 +467,16 @@ impl PeerRoutes {
         self.nodes.remove_all(node);
         self.patterns.remove_node(node);
 
-        for text in shared.into_keys() {
-            self.set_members(&text, None, Destination::Peer(node), Members::default());
-            self.shared_on_nodes.remove_all(&(node, text));
+        for share_key in shared.into_keys() {
+            self.set_members(&share_key, None, Destination::Peer(node), Members::default());
+            self.shared_on_nodes.remove_all(&(node, share_key));
         }
     }
 }
 
 /// Returns an id for a node or inbox group. Every node computes the same id.
-fn cluster_wide_id(home: Destination, me: NodeId) -> u64 {
-    match home {
+fn cluster_wide_id(destination: Destination, me: NodeId) -> u64 {
+    match destination {
         Destination::Local => me.0,
         Destination::Peer(node) => node.0,
         Destination::Inboxes(group) => u64::MAX - u64::from(group.0),

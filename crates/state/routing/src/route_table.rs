@@ -44,18 +44,21 @@ impl<K: Ord + Clone, V> Default for RouteTable<K, V> {
 impl<K: Ord + Copy + Default, V: Copy> RouteTable<K, V> {
     /// Sets or removes a route, and returns its previous value.
     pub(crate) fn set(&mut self, key: K, filter: &str, value: Option<V>) -> Option<V> {
-        let in_trie = self.trie.options_of(&key, filter).copied();
-        let shape = Shape::of(filter).filter(|shape| in_trie.is_none() && self.uses_shape(*shape));
-        let Some((shape, fingerprint)) = shape.and_then(|shape| Some((shape, shape.fingerprint(filter)?))) else {
+        let value_in_trie = self.trie.options_of(&key, filter).copied();
+
+        // A route that is in the trie stays there. Any other route is stored as a fingerprint if its shape allows it.
+        let usable_shape = Shape::of(filter).filter(|shape| value_in_trie.is_none() && self.uses_shape(*shape));
+        let fingerprint = usable_shape.and_then(|shape| shape.fingerprint(filter));
+        let (Some(shape), Some(fingerprint)) = (usable_shape, fingerprint) else {
             match value {
                 Some(value) => drop(self.trie.add(key, filter, value)),
                 None => drop(self.trie.remove(&key, filter)),
             }
-            return in_trie;
+            return value_in_trie;
         };
 
         let routes = self.shapes.entry(shape).or_default();
-        let before = match value {
+        let previous_value = match value {
             Some(value) => routes.insert((fingerprint, key), value),
             None => routes.remove(&(fingerprint, key)),
         };
@@ -65,10 +68,11 @@ impl<K: Ord + Copy + Default, V: Copy> RouteTable<K, V> {
         }
 
         let count = self.counts.entry(key).or_default();
-        *count = *count + usize::from(value.is_some()) - usize::from(before.is_some());
-        before
+        *count = *count + usize::from(value.is_some()) - usize::from(previous_value.is_some());
+        previous_value
     }
 
+    /// Returns true if new routes of this shape are stored as fingerprints.
     fn uses_shape(&self, shape: Shape) -> bool {
         self.shapes.contains_key(&shape) || (self.trie.len() >= TRIE_ROUTES_MIN && self.shapes.len() < SHAPES_MAX)
     }
@@ -89,9 +93,12 @@ impl<K: Ord + Copy + Default, V: Copy> RouteTable<K, V> {
         self.trie.for_each_match(topic, |key, value| visit(*key, *value));
         for (shape, routes) in self.shapes.iter().filter(|(shape, _)| shape.may_match(topic)) {
             let Some(fingerprint) = shape.fingerprint(topic) else { continue };
-            let matching =
-                routes.range((fingerprint, K::default())..).take_while(|((found, _), _)| *found == fingerprint);
-            matching.for_each(|((_, key), value)| visit(*key, *value));
+
+            // The routes are sorted by fingerprint and then by key, and the default key is the lowest.
+            let candidates = routes.range((fingerprint, K::default())..);
+            for ((_, key), value) in candidates.take_while(|((found, _), _)| *found == fingerprint) {
+                visit(*key, *value);
+            }
         }
     }
 }
@@ -124,12 +131,14 @@ impl Shape {
         let mut levels = text.split('/');
         for position in 0..self.levels {
             let level = levels.next()?;
-            if self.wildcards >> position & 1 == 0 {
+            let is_literal = (self.wildcards >> position) & 1 == 0;
+            if is_literal {
                 hash.update(level);
                 hash.update("/");
             }
         }
 
+        // Keep the first 128 bits.
         let bits = u128::from_be_bytes(*hash.finalize().first_chunk()?);
         Some([(bits >> 64) as u64, bits as u64])
     }

@@ -127,9 +127,9 @@ impl OwnRoutes {
 
     /// Sets the member counts of a shared filter and returns the change to announce, if any. `count` is the number of
     /// connected members, or the number of offline members if none is connected.
-    pub fn set_members(&mut self, filter: &str, count: u32, away: bool, qos_0_only: u32) -> Option<RouteChange> {
+    pub fn set_members(&mut self, filter: &str, count: u32, offline: bool, qos_0_only: u32) -> Option<RouteChange> {
         let (key, condition) = split_condition(filter);
-        let members = Members { count, offline: away && count > 0, qos_0_only };
+        let members = Members { count, offline: offline && count > 0, qos_0_only };
         if members.total() == 0 {
             self.conditions.remove(key);
         } else if let Some(condition) = condition {
@@ -156,10 +156,10 @@ impl OwnRoutes {
     pub fn filters_after<'r>(&'r self, prefix: &'r str, after: &'r str) -> impl Iterator<Item = (&'r str, u32)> {
         let from = if after >= prefix { Bound::Excluded(after) } else { Bound::Included(prefix) };
         // An empty `after` excludes nothing, because filters are never empty.
-        let behind = self.routes.range::<str, _>((from, Bound::Unbounded));
-        behind
+        let later_routes = self.routes.range::<str, _>((from, Bound::Unbounded));
+        later_routes
             .take_while(move |(filter, _)| filter.starts_with(prefix))
-            .map(|(f, route)| (f.as_str(), route.members.total()))
+            .map(|(filter, route)| (filter.as_str(), route.members.total()))
     }
 
     /// Returns all routes, for a peer that is new or has missed a change.
@@ -190,34 +190,42 @@ impl OwnRoutes {
         self.routes.is_empty()
     }
 
-    fn adjust_count(&mut self, filter: &str, qos_0_only: bool, by: i32) -> Option<RouteChange> {
+    fn adjust_count(&mut self, filter: &str, qos_0_only: bool, delta: i32) -> Option<RouteChange> {
         let mut members = self.routes.get(filter).copied().unwrap_or_default().members;
         let count = if qos_0_only { &mut members.qos_0_only } else { &mut members.count };
-        *count = count.saturating_add_signed(by);
+        *count = count.saturating_add_signed(delta);
         self.set(filter, Members { offline: false, ..members })
     }
 
+    /// Stores a filter's counts, and returns the change to announce if peers would see a difference.
     fn set(&mut self, filter: &str, members: Members) -> Option<RouteChange> {
-        let before = match members.total() {
+        let previous = match members.total() {
             0 => self.routes.remove(filter).unwrap_or_default().members,
             _ => {
                 let route = self.routes.entry(filter.to_owned()).or_default();
-                if route.members.total() == 0 || (route.members.count == 0 && members.count > 0) {
+                let is_new = route.members.total() == 0;
+                let gains_qos_1_and_2 = route.members.count == 0 && members.count > 0;
+                if is_new || gains_qos_1_and_2 {
                     route.widened_at = self.sequence + 1;
                 }
                 std::mem::replace(&mut route.members, members)
             }
         };
 
-        let announced = announced_members(filter, before);
-        let now = announced_members(filter, members);
-        if announced == now {
+        let old_announcement = announced_members(filter, previous);
+        let new_announcement = announced_members(filter, members);
+        if old_announcement == new_announcement {
             return None;
         }
 
-        self.digest ^= route_hash(filter, announced) ^ route_hash(filter, now);
+        // The digest is the XOR of all route hashes, so this removes the old hash and adds the new one.
+        self.digest ^= route_hash(filter, old_announcement) ^ route_hash(filter, new_announcement);
         self.sequence += 1;
-        Some(RouteChange { incarnation: self.incarnation, sequence: self.sequence, route: self.route(filter, now) })
+        Some(RouteChange {
+            incarnation: self.incarnation,
+            sequence: self.sequence,
+            route: self.route(filter, new_announcement),
+        })
     }
 
     fn route(&self, filter: &str, Members { count, offline, qos_0_only }: Members) -> Route {
@@ -237,7 +245,7 @@ fn announced_members(filter: &str, members: Members) -> Members {
 }
 
 /// Returns a route's contribution to the digest, or 0 if the route has no subscriptions.
-pub(crate) fn route_hash(filter: &str, Members { count, offline: away, qos_0_only }: Members) -> u64 {
-    let seed = u64::from(count) | u64::from(away) << 32 | u64::from(qos_0_only) << 33;
+pub(crate) fn route_hash(filter: &str, Members { count, offline, qos_0_only }: Members) -> u64 {
+    let seed = u64::from(count) | u64::from(offline) << 32 | u64::from(qos_0_only) << 33;
     if count == 0 && qos_0_only == 0 { 0 } else { xxh3_64_with_seed(filter.as_bytes(), seed) }
 }

@@ -116,6 +116,7 @@ pub enum DisconnectPacket {
 #[must_use]
 pub fn disconnect_plan(cause: DisconnectCause, phase: Phase, protocol: Option<Protocol>) -> DisconnectPlan {
     let (reason, code) = match cause {
+        // Reason code 0 is a normal disconnect, which discards the will. With any other code, the will is published.
         DisconnectCause::ClientDisconnected(0) => (DisconnectReason::Normal, None),
         DisconnectCause::ClientDisconnected(_) => (DisconnectReason::NormalWithWill, None),
         DisconnectCause::ConnectionLost => (DisconnectReason::ConnectionLost, None),
@@ -125,9 +126,10 @@ pub fn disconnect_plan(cause: DisconnectCause, phase: Phase, protocol: Option<Pr
         DisconnectCause::Fault(fault) => (DisconnectReason::ProtocolError, fault.reason_code()),
         DisconnectCause::ResponseTooLarge => (DisconnectReason::ProtocolError, Some(ReasonCode::PacketTooLarge)),
         DisconnectCause::Refused(refusal) => (reason_for_refusal(refusal), refusal.reason_code()),
-        DisconnectCause::ClosedByBroker(order) => reason_for_close(order),
+        DisconnectCause::ClosedByBroker(close_reason) => reason_for_close(close_reason),
     };
 
+    // A CONNECT that could not be decoded may still have revealed its protocol version.
     let protocol = match cause {
         DisconnectCause::Undecodable(fault) => protocol.or_else(|| fault.protocol()),
         _ => protocol,
@@ -160,7 +162,7 @@ fn reason_string(cause: DisconnectCause) -> &'static str {
         DisconnectCause::Fault(fault) => fault.text(),
         DisconnectCause::ResponseTooLarge => "a response exceeds the client's Maximum Packet Size",
         DisconnectCause::Refused(refusal) => refusal.text(),
-        DisconnectCause::ClosedByBroker(order) => match order {
+        DisconnectCause::ClosedByBroker(close_reason) => match close_reason {
             CloseReason::Takeover => "a newer connection took over the client id",
             CloseReason::Kick => "an operator closed the connection",
             CloseReason::NodeLost => "",
@@ -223,8 +225,8 @@ fn reason_for_refusal(refusal: ConnectRefusal) -> DisconnectReason {
     }
 }
 
-fn reason_for_close(order: CloseReason) -> (DisconnectReason, Option<ReasonCode>) {
-    match order {
+fn reason_for_close(close_reason: CloseReason) -> (DisconnectReason, Option<ReasonCode>) {
+    match close_reason {
         CloseReason::Takeover => (DisconnectReason::Takeovered, Some(ReasonCode::SessionTakenOver)),
         CloseReason::Kick => (DisconnectReason::Kicked, Some(ReasonCode::AdministrativeAction)),
         CloseReason::NodeLost => (DisconnectReason::NodeLost, None),

@@ -1,4 +1,8 @@
 //! [`Admission`] combines authentication, authorization and rate limiting.
+//!
+//! A rate limit applies to the whole cluster, and each node is granted a share of it. Passwords are checked against the
+//! credential cache first, then against a fast verifier if the user has one, and only then against the slow password
+//! hash.
 
 pub(crate) mod access;
 pub(crate) mod chain;
@@ -204,11 +208,13 @@ impl Admission {
         self.passwords.cache.len()
     }
 
-    /// Verifies a user name and password in the cheapest way that is available.
+    /// Verifies a user name and password in the cheapest way that is available. `class` selects the queue in which the
+    /// login waits if it needs a password hash.
     pub(crate) async fn verify(&self, login: Login<'_>, class: Class) -> Result<AuthenticationResult, AuthError> {
         let Login { key, username, password, source } = login;
         if let Some(account) = self.passwords.cached(&key) {
-            // The first login has offered a fast verifier and a hash upgrade, but their queues may have dropped them.
+            // The login that filled the cache has requested a fast verifier and a hash upgrade for this user. Their
+            // queues may have dropped the requests, so they are repeated.
             if let Some(hash) = self.passwords.cache.get(&key, |entry| Arc::clone(&entry.password_hash)) {
                 self.passwords.verifiers.offer_if_missing(username, password, &hash);
                 self.passwords.upgrades.offer(username, password, &hash);
@@ -221,18 +227,21 @@ impl Admission {
             return Err(AuthError::Unavailable);
         }
 
-        // A wrong password or an unknown user still costs a hash, as a decoy, so that the time reveals nothing.
-        let stored = self.passwords.read_user(username);
-        let purpose = match stored.as_ref().map(|stored| self.passwords.check_fast(login, stored)) {
+        // A hash is computed even for a wrong password or an unknown user, as a decoy. The response time therefore does
+        // not reveal which users exist.
+        let stored_user = self.passwords.read_user(username);
+        let purpose = match stored_user.as_ref().map(|stored_user| self.passwords.check_fast(login, stored_user)) {
             Some(FastCheck::Correct(account)) => return Ok(AuthenticationResult::Accepted(account)),
             Some(FastCheck::NeedsHash) => Purpose::Needed,
             Some(FastCheck::Wrong) | None => Purpose::Decoy,
         };
 
         self.check_failure_limit(source, username)?;
+
         // Boxed, because every CONNECT and HTTP request would otherwise allocate this rarely used state.
-        let result = Box::pin(self.logins.verify(login, stored, class, purpose)).await;
+        let result = Box::pin(self.logins.verify(login, stored_user, class, purpose)).await;
         if result == AuthenticationResult::Busy {
+            // The source may have reached the failure limit while it waited. That error takes precedence.
             self.check_failure_limit(source, username)?;
             self.metrics.shed_for_hashing.increment(1);
         }
@@ -358,8 +367,9 @@ impl rollcall_contracts::Admission for Admission {
         }
 
         self.check_failure_limit(source, NO_NAME)?;
-        let proves = |secret: &String| secret_proof::is_valid_proof(authorization, secret);
-        if source.to_canonical().is_loopback() && self.cluster_secrets.iter().any(proves) {
+        // A caller on this machine may instead prove that it knows a cluster secret, and then acts as an admin.
+        let is_proven = |secret: &String| secret_proof::is_valid_proof(authorization, secret);
+        if source.to_canonical().is_loopback() && self.cluster_secrets.iter().any(is_proven) {
             let origin = AccountOrigin::ApiToken;
             return Ok(Arc::new(Account { origin, ..Account::new(SECRET_HOLDER.to_owned(), Role::Admin) }));
         }
@@ -404,11 +414,23 @@ impl rollcall_contracts::Admission for Admission {
             return true;
         }
 
-        let certificate = account.registered_certificate.as_ref();
-        certificate.is_none_or(|fingerprint| self.users.is_certificate_valid(fingerprint))
-            && account.revocable_certificate.as_deref().is_none_or(|presented| !self.is_certificate_blocked(presented))
-            && (account.origin != AccountOrigin::StoredUser || self.users.user(&account.username).is_some())
-            && !self.is_deleted(account)
+        if let Some(fingerprint) = account.registered_certificate.as_ref()
+            && !self.users.is_certificate_valid(fingerprint)
+        {
+            return false;
+        }
+
+        if let Some(certificate) = account.revocable_certificate.as_deref()
+            && self.is_certificate_blocked(certificate)
+        {
+            return false;
+        }
+
+        if account.origin == AccountOrigin::StoredUser && self.users.user(&account.username).is_none() {
+            return false;
+        }
+
+        !self.is_deleted(account)
     }
 
     fn is_certificate_blocked(&self, certificate: &ClientCertificate) -> bool {
@@ -448,7 +470,8 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     fn charge_with_debt(&self, n: u32) {
-        // The backlog of a pause uses the quota that the pause left unused. As a debt it would reject later messages.
+        // After this node was paused, the messages that have waited arrive at once. They are not charged, because no
+        // quota was used during the pause, and the resulting debt would cause later messages to be rejected.
         if self.messages.is_limited() && self.has_backlog() {
             self.messages.record_demand(n);
             return;
@@ -458,11 +481,12 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     fn credit(&self) -> u32 {
-        match self.messages.credit() {
-            None => u32::MAX,
-            Some(credit) if credit > 0 && self.lease.as_ref().is_none_or(|lease| lease.serving().is_some()) => credit,
-            Some(_) => 0,
-        }
+        // Without a rate limit, the credit is unlimited.
+        let Some(credit) = self.messages.credit() else { return u32::MAX };
+
+        // Without a lease, this node's share of the limit may have been given to other nodes.
+        let is_usable = credit > 0 && self.lease.as_ref().is_none_or(|lease| lease.serving().is_some());
+        if is_usable { credit } else { 0 }
     }
 
     fn is_blocked(&self, source: SourceAddress, name: &str) -> bool {
@@ -477,7 +501,8 @@ impl rollcall_contracts::Admission for Admission {
         let index = packet as usize;
         let Err(refusal) = self.packets[index].charge(1) else { return Ok(()) };
 
-        // The packets of connected clients have waited during a pause, and arrive at once. No CONNECT has waited.
+        // After this node was paused, the SUBSCRIBE and UNSUBSCRIBE packets that have waited arrive at once, so they
+        // may exceed the rate. This does not apply to CONNECT.
         let may_have_waited = matches!(packet, RateLimitedPacket::Subscribes | RateLimitedPacket::Unsubscribes);
         if may_have_waited && self.has_backlog() {
             return Ok(());

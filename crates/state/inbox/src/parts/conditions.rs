@@ -36,11 +36,17 @@ impl AcceptedConditions {
         Some(AcceptedConditions { current, replaced })
     }
 
-    /// The arguments are those of the message's [`crate::Recipients`].
+    /// Returns true if the subscription receives a message that passed the conditions in `passed`. The message's
+    /// proposer knew the routes up to `routes_index`.
     pub(crate) fn accepts(&self, passed: &[ConditionId], routes_index: LogIndex) -> bool {
-        let has = |id: ConditionId| passed.binary_search(&id).is_ok();
-        has(self.current)
-            || self.replaced.is_some_and(|(since, previous)| routes_index < since && previous.is_none_or(has))
+        let has_passed = |id: ConditionId| passed.binary_search(&id).is_ok();
+        if has_passed(self.current) {
+            return true;
+        }
+
+        // A proposer that did not know the current condition yet has evaluated the previous one, if there was one.
+        let Some((changed_at, previous)) = self.replaced else { return false };
+        routes_index < changed_at && previous.is_none_or(has_passed)
     }
 }
 
@@ -66,10 +72,12 @@ impl ConditionIndex {
         let filter = route_filter(subscribed)?;
         let count = self.routes.get_mut(filter.as_str())?;
         *count -= 1;
-        (*count == 0).then(|| {
-            self.routes.remove(filter.as_str());
-            Route { filter, count: 0, offline: false }
-        })
+        if *count > 0 {
+            return None;
+        }
+
+        self.routes.remove(filter.as_str());
+        Some(Route { filter, count: 0, offline: false })
     }
 
     /// Returns the routes after this one, in sorted order.
@@ -79,6 +87,8 @@ impl ConditionIndex {
     }
 }
 
+/// Returns the filter joined with its condition, or `None` unless this is a non-shared QoS 1 or 2 subscription with a
+/// condition.
 fn route_filter(subscribed: &StoredSubscription) -> Option<String> {
     let condition = subscribed.condition().filter(|_| subscribed.qos != QoS::AtMostOnce && !subscribed.is_shared())?;
     Some(join_condition(subscribed.filter(), Some(condition)).into_owned())

@@ -33,7 +33,9 @@ impl PatternIndex {
 
     /// Returns `None` if the filter has no pattern, or if pattern routes are off.
     pub(crate) fn pattern_of(&self, client_id: &ClientId, filter: &str) -> Option<Arc<str>> {
-        self.is_on.then_some(())?;
+        if !self.is_on {
+            return None;
+        }
         Some(IdPattern::of(client_id.as_str(), filter)?.route_key().into())
     }
 
@@ -41,15 +43,15 @@ impl PatternIndex {
         self.announced.contains_key(pattern)
     }
 
-    /// Counts a subscription that was added (`step` is 1) or removed (-1). Returns true if it is folded.
-    pub(crate) fn count(&mut self, pattern: &Arc<str>, filter: &Arc<str>, step: i32) -> bool {
+    /// Counts a subscription that was added (`delta` is 1) or removed (-1). Returns true if it is folded.
+    pub(crate) fn count(&mut self, pattern: &Arc<str>, filter: &Arc<str>, delta: i32) -> bool {
         if let Some(count) = self.announced.get_mut(pattern) {
-            *count = count.saturating_add_signed(step);
+            *count = count.saturating_add_signed(delta);
             return true;
         }
 
         let candidate = (pattern.clone(), filter.clone());
-        if step > 0 {
+        if delta > 0 {
             self.candidates.insert(candidate);
         } else {
             self.candidates.remove(&candidate);
@@ -64,8 +66,9 @@ impl PatternIndex {
             return None;
         }
 
-        let first: (Arc<str>, Arc<str>) = (pattern.clone(), Arc::default());
-        let candidates = self.candidates.range(first..).take_while(|(other, _)| other == pattern);
+        // The candidates are sorted by pattern, and the empty filter sorts before all others.
+        let range_start: (Arc<str>, Arc<str>) = (pattern.clone(), Arc::default());
+        let candidates = self.candidates.range(range_start..).take_while(|(other, _)| other == pattern);
         let filters: Vec<_> = candidates.map(|(_, filter)| filter.clone()).collect();
         if filters.len() < FOLD_THRESHOLD {
             return None;

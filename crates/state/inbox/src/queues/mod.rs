@@ -1,4 +1,8 @@
 //! Adds messages to queues and removes them, and records the dropped ones. The caller has checked the limits.
+//!
+//! An attachment binds one connection to one inbox. Each node learns from `changed_attachments` which inboxes it must
+//! read again. `needed` counts the references to each logged message, which can be deleted once it has none. An expiry
+//! sweep removes the expired messages and sessions of offline clients.
 
 pub(crate) mod transfer;
 
@@ -23,6 +27,9 @@ use crate::snapshot::Snapshot;
 /// part of the inbox.
 const SWEEP_INTERVAL_MS: u64 = 1000;
 
+/// The deduplication id of a message that is not checked for duplicates.
+pub(crate) const NO_DEDUPLICATION_ID: u64 = 0;
+
 /// The indexes over the queues of a [`Snapshot`]. Its methods change both together.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Queues {
@@ -42,17 +49,19 @@ pub(crate) struct Queues {
 
 impl Queues {
     /// Appends without checking limits.
-    pub(crate) fn append(&mut self, stored: &mut Snapshot, slot: Slot, delivery: Delivery, id: u64) {
-        let is_will = stored.is_tracked_will(id);
+    pub(crate) fn append(&mut self, stored: &mut Snapshot, slot: Slot, delivery: Delivery, deduplication_id: u64) {
+        let is_will = stored.is_tracked_will(deduplication_id);
         let Some(inbox) = stored.inboxes.get_mut(slot) else { return };
 
         self.needed.add_reference(&delivery);
         if let Some(connection) = &mut inbox.connection {
-            if let Some(set_aside) = &mut connection.import_buffer {
-                // A will is not recorded yet: the import may fail, and discards the recorded messages if it succeeds.
-                return set_aside.push(delivery, id);
+            if let Some(import_buffer) = &mut connection.import_buffer {
+                // The session is still being imported from a node's memory, so new messages wait in a buffer. The id of
+                // a will is recorded only when the will moves from there to the queue, because the import may fail.
+                return import_buffer.push(delivery, deduplication_id);
             }
 
+            // The client had nothing to acknowledge until now, so its time without progress starts here.
             if inbox.queue.len() == 0 {
                 connection.last_progress_at = stored.time;
             }
@@ -61,10 +70,11 @@ impl Queues {
                 self.record_change(inbox.node, stored.index, connection.attachment);
             }
         } else {
-            if let Some(at) = sweep_time(&delivery).filter(|at| *at < inbox.next_expiry_at) {
+            // The client is offline. If this message expires first, the inbox must be swept earlier.
+            if let Some(sweep_at) = expiry_sweep_time(&delivery).filter(|sweep_at| *sweep_at < inbox.next_expiry_at) {
                 self.expiry_index.remove(&(inbox.next_expiry_at, slot));
-                self.expiry_index.insert((at, slot));
-                inbox.next_expiry_at = at;
+                self.expiry_index.insert((sweep_at, slot));
+                inbox.next_expiry_at = sweep_at;
             }
 
             if let Some(filter) = delivery.shared() {
@@ -73,7 +83,7 @@ impl Queues {
         }
 
         if is_will {
-            stored.queued_ids.record_will(id, &inbox.client_id, delivery.shared());
+            stored.queued_ids.record_will(deduplication_id, &inbox.client_id, delivery.shared());
         }
 
         if stored.policy.is_some() {
@@ -83,6 +93,7 @@ impl Queues {
         inbox.queue.push(delivery);
     }
 
+    /// Counts a dropped event, so that the connected subscriber can be notified of it.
     pub(crate) fn record_missed_event(&mut self, stored: &mut Snapshot, slot: Slot) {
         let Some(Inbox { connection: Some(connection), node, .. }) = stored.inboxes.get_mut(slot) else { return };
         connection.missed_events = connection.missed_events.saturating_add(1);
@@ -91,36 +102,45 @@ impl Queues {
         }
     }
 
-    pub(crate) fn apply_progress_reports(&mut self, stored: &mut Snapshot, lines: &[Progress]) -> Outcome {
-        let former = lines.iter().filter(|line| self.apply_progress(stored, line).is_none());
-        let former = former.map(|line| line.attachment).collect();
-        if stored.policy.is_some() { Outcome::ReportedByCount(former) } else { Outcome::Reported(former) }
+    /// Applies the reports of several connections. The outcome lists the attachments that are outdated.
+    pub(crate) fn apply_progress_reports(&mut self, stored: &mut Snapshot, reports: &[Progress]) -> Outcome {
+        let mut outdated = Vec::new();
+        for report in reports {
+            if self.apply_progress(stored, report).is_none() {
+                outdated.push(report.attachment);
+            }
+        }
+
+        if stored.policy.is_some() { Outcome::ReportedByCount(outdated) } else { Outcome::Reported(outdated) }
     }
 
     /// Applies one connection's report of acknowledged messages. Returns `None` if the report's attachment is outdated.
-    pub(crate) fn apply_progress(&mut self, stored: &mut Snapshot, line: &Progress) -> Option<Slot> {
-        let slot = *self.attachments.get(&line.attachment)?;
+    pub(crate) fn apply_progress(&mut self, stored: &mut Snapshot, report: &Progress) -> Option<Slot> {
+        let slot = *self.attachments.get(&report.attachment)?;
         let inbox = stored.inboxes.get_mut(slot)?;
-        let before = inbox.usage();
+        let usage_before = inbox.usage();
 
-        while let Some(finished) = inbox.queue.pop_below(line.finished_below) {
+        // Remove the messages whose delivery is complete: first those that completed in order, then the others.
+        while let Some(finished) = inbox.queue.pop_below(report.finished_below) {
             self.needed.remove_reference(&finished);
         }
 
-        for finished in line.finished.iter().filter_map(|number| inbox.queue.remove(*number)) {
+        for finished in report.finished.iter().filter_map(|number| inbox.queue.remove(*number)) {
             self.needed.remove_reference(&finished);
         }
 
-        for received in line.received.iter().filter_map(|number| inbox.queue.mark_received(*number)) {
+        // After PUBREC, a marker for the pending PUBREL replaces the QoS 2 message.
+        for received in report.received.iter().filter_map(|number| inbox.queue.mark_received(*number)) {
             self.needed.remove_reference(&received);
             self.needed.add_reference(&Delivery::pubrel_pending(received.number));
         }
 
-        for packet_id in &line.released {
+        // PUBREL frees the packet id of a QoS 2 message that the client has published.
+        for packet_id in &report.released {
             inbox.awaiting_pubrel.remove(*packet_id);
         }
 
-        if inbox.usage() != before {
+        if inbox.usage() != usage_before {
             inbox.connection.as_mut()?.last_progress_at = stored.time;
         }
 
@@ -144,6 +164,7 @@ impl Queues {
         self.losses.add(Loss::new(LossReason::QueueFull, subject), 1);
     }
 
+    /// Counts a message that a full inbox has dropped. The first drop of an overflow is reported to operators.
     pub(crate) fn count_drop(&mut self, stored: &mut Snapshot, slot: Slot, delivery: &Delivery) {
         self.record_loss(&stored.inboxes, LossReason::QueueFull, slot, delivery);
         stored.dropped_full += 1;
@@ -164,7 +185,8 @@ impl Queues {
         self.changed_attachments.entry(node).or_default().push(index, attachment);
     }
 
-    /// Removes the matching messages from an offline client's inbox, except QoS 2 messages that may have been sent.
+    /// Removes and returns the messages of an offline client that `selects` accepts, until `reserve` returns false. QoS
+    /// 2 messages that may have been sent stay in the inbox.
     pub(crate) fn remove_offline_messages(
         &mut self,
         stored: &mut Snapshot,
@@ -175,7 +197,9 @@ impl Queues {
         self.unindex_offline(&stored.inboxes, slot);
         let Some(inbox) = stored.inboxes.get_mut(slot) else { return Vec::new() };
         let taken = inbox.queue.extract(inbox.sent_below, selects, reserve);
-        taken.iter().for_each(|one| self.needed.remove_reference(one));
+        for delivery in &taken {
+            self.needed.remove_reference(delivery);
+        }
 
         if inbox.queue.len() == 0 {
             stored.end_overflow(slot);
@@ -186,12 +210,22 @@ impl Queues {
     }
 
     /// If the client is offline, adds its inbox to the expiry index and to the index of shared subscription backlogs.
-    pub(crate) fn index_offline(&mut self, inboxes: &mut Slots, slot: Slot, latest: Option<ClusterTime>) {
+    ///
+    /// The inbox is due for a sweep when its session ends or its first message expires. `sweep_no_later_than` can make
+    /// it due earlier: a snapshot that is being loaded passes the time that it has stored.
+    pub(crate) fn index_offline(&mut self, inboxes: &mut Slots, slot: Slot, sweep_no_later_than: Option<ClusterTime>) {
         let Some(inbox) = inboxes.get_mut(slot).filter(|inbox| inbox.connection.is_none()) else { return };
-        inbox.next_expiry_at = latest.map_or(inbox.ends_at, |latest| latest.min(inbox.ends_at));
+        inbox.next_expiry_at = inbox.ends_at;
+        if let Some(deadline) = sweep_no_later_than {
+            inbox.next_expiry_at = inbox.next_expiry_at.min(deadline);
+        }
+
+        // The representatives include the message that expires first, and one message of each shared subscription.
         for delivery in inbox.queue.representatives(inbox.sent_below) {
-            inbox.next_expiry_at =
-                sweep_time(&delivery).map_or(inbox.next_expiry_at, |at| at.min(inbox.next_expiry_at));
+            if let Some(sweep_at) = expiry_sweep_time(&delivery) {
+                inbox.next_expiry_at = inbox.next_expiry_at.min(sweep_at);
+            }
+
             if let Some(filter) = delivery.shared() {
                 self.offline_backlogs.entry(filter.clone()).or_default().insert(slot);
             }
@@ -203,22 +237,33 @@ impl Queues {
     /// Updates the index of shared subscription backlogs after a message was removed from an inbox.
     pub(crate) fn update_offline_backlogs(&mut self, inboxes: &Slots, slot: Slot, removed: &Delivery) {
         let (Some(filter), Some(inbox)) = (removed.shared(), inboxes.get(slot)) else { return };
-        if let Some(slots) = self.offline_backlogs.get_mut(filter).filter(|slots| slots.contains(&slot))
-            && !inbox.queue.representatives(inbox.sent_below).any(|one| one.shared() == Some(filter))
-            && slots.remove(&slot)
-            && slots.is_empty()
-        {
+        let Some(slots) = self.offline_backlogs.get_mut(filter) else { return };
+        if !slots.contains(&slot) {
+            return;
+        }
+
+        let has_backlog = inbox.queue.representatives(inbox.sent_below).any(|queued| queued.shared() == Some(filter));
+        if has_backlog {
+            return;
+        }
+
+        slots.remove(&slot);
+        if slots.is_empty() {
             self.offline_backlogs.remove(filter);
         }
     }
 
+    /// Removes an inbox from the expiry index and from the index of shared subscription backlogs.
     pub(crate) fn unindex_offline(&mut self, inboxes: &Slots, slot: Slot) {
         let Some(inbox) = inboxes.get(slot) else { return };
-        if !self.expiry_index.remove(&(inbox.next_expiry_at, slot)) || self.offline_backlogs.is_empty() {
+        let was_indexed = self.expiry_index.remove(&(inbox.next_expiry_at, slot));
+        if !was_indexed || self.offline_backlogs.is_empty() {
             return;
         }
 
-        for delivery in inbox.queue.representatives(0) {
+        // Treat no message as sent, so that the representatives cover every shared subscription in the queue.
+        let sent_below = 0;
+        for delivery in inbox.queue.representatives(sent_below) {
             if let Some(filter) = delivery.shared()
                 && let Some(slots) = self.offline_backlogs.get_mut(filter)
                 && slots.remove(&slot)
@@ -230,6 +275,7 @@ impl Queues {
     }
 }
 
-fn sweep_time(delivery: &Delivery) -> Option<ClusterTime> {
+/// Returns the message's expiry time rounded up to `SWEEP_INTERVAL_MS`, or `None` if it never expires.
+fn expiry_sweep_time(delivery: &Delivery) -> Option<ClusterTime> {
     delivery.expires_at?.get().checked_next_multiple_of(SWEEP_INTERVAL_MS).map(ClusterTime)
 }

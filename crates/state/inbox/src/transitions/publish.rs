@@ -1,4 +1,14 @@
 //! The commands that carry published messages: checks that they are not stale, and fans them out to inboxes and spools.
+//!
+//! A `Slot` identifies an inbox within the group. A `Delivery` is a queue entry, which refers to its message by log
+//! position. A spool is the queue of records for a sink. A feed is a presence partition's stream of connects,
+//! disconnects and wills. A relay queue holds messages until another group has copied them.
+//!
+//! An orphan is a message of a shared subscription that no member could accept. It is parked: kept under its filter
+//! until a member has capacity. A group that still behaves as in storage format 6 has no queue policy (`stored.policy`
+//! is `None`), and keeps all orphans in one queue instead.
+//!
+//! A command that returns `None` is stale: for example, its connection has been replaced by one with a later epoch.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;
@@ -12,6 +22,7 @@ use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::{Inbox, Slot};
 use crate::parts::options::Options;
 use crate::query::LogPosition;
+use crate::queues::NO_DEDUPLICATION_ID;
 use crate::recipients::{MemberChoice, Recipients};
 use crate::spool::pinned::ReceiptChange;
 use crate::state::InboxState;
@@ -44,103 +55,127 @@ impl IncomingMessage<'_> {
 }
 
 impl InboxState {
-    pub(crate) fn publish(&mut self, publish: &Publish, place: LogPosition) -> Option<Outcome> {
+    /// Queues a message in the matching inboxes. Returns `None` if a later connection has replaced the publisher's.
+    pub(crate) fn publish(&mut self, publish: &Publish, position: LogPosition) -> Option<Outcome> {
+        // `insert_max` records the epoch, and returns the highest epoch that is known for the client.
         if let Some((client_id, epoch)) = &publish.publisher
             && self.stored.epochs.insert_max(client_id, *epoch) > *epoch
         {
             return None;
         }
 
-        let queued = self.fan_out(publish, place, false);
+        let is_from_feed = false;
+        let queued = self.fan_out(publish, position, is_from_feed);
         let is_unmatched = queued.inboxes == 0 && self.stored.has_format_8() && !self.has_subscriber(publish);
         Some(if is_unmatched { Outcome::Unmatched } else { Outcome::Queued(queued) })
     }
 
-    /// A subscriber counts even if its inbox is full, or if No Local suppresses the message.
+    /// Returns true if a subscription matches. It counts even if its inbox is full or No Local suppresses the message.
     fn has_subscriber(&self, Publish { message, to, .. }: &Publish) -> bool {
         let mut found = !to.shared.is_empty();
         self.routing.filters.for_each_plain_match(&message.topic, &to.conditions, to.routes_index, |_, _| found = true);
         found
     }
 
+    /// Accepts a QoS 2 message from the client that owns the inbox in `slot`. One log entry records the packet id and
+    /// queues the message, so a resent PUBLISH is not queued again.
     pub(crate) fn accept(
         &mut self,
         slot: Slot,
         packet_id: NonZeroU16,
         publish: Option<&Publish>,
-        others: &[(InboxGroup, Recipients)],
-        place: LogPosition,
+        other_groups: &[(InboxGroup, Recipients)],
+        position: LogPosition,
     ) -> Option<Outcome> {
         let inbox = self.stored.inboxes.get_mut(slot)?;
         if self.stored.epochs.insert_max(&inbox.client_id, inbox.epoch) > inbox.epoch {
             return None;
         }
+
         let is_new = inbox.awaiting_pubrel.insert(packet_id);
-        let Some(publish) = publish.filter(|_| is_new) else { return Some(Outcome::Queued(EnqueueResult::default())) };
-        Some(Outcome::Queued(self.fan_out_and_relay(publish, others, place)))
+        let queued = match publish {
+            Some(publish) if is_new => self.fan_out_and_relay(publish, other_groups, position),
+            _ => EnqueueResult::default(),
+        };
+        Some(Outcome::Queued(queued))
     }
 
+    /// Queues the message in this group's inboxes, and appends it to the relay queue of each of `other_groups`.
     fn fan_out_and_relay(
         &mut self,
         publish: &Publish,
-        others: &[(InboxGroup, Recipients)],
-        place: LogPosition,
+        other_groups: &[(InboxGroup, Recipients)],
+        position: LogPosition,
     ) -> EnqueueResult {
-        let queued = self.fan_out_or_orphan(publish, place, false);
-        for (group, to) in others {
-            let delivery = Delivery::new(&publish.message, place, self.stored.time);
+        let is_from_feed = false;
+        let queued = self.fan_out_or_orphan(publish, position, is_from_feed);
+
+        for (group, to) in other_groups {
+            let delivery = Delivery::new(&publish.message, position, self.stored.time);
             self.queues.needed.add_reference(&delivery);
             self.stored.relays.entry(*group).or_default().push(delivery, (to.clone(), publish.id));
         }
         queued
     }
 
+    /// Queues a message for one client. Returns `None` if its inbox is missing, has expired or is older than `epoch`.
     pub(crate) fn send(
         &mut self,
         client_id: &ClientId,
         epoch: Epoch,
         direct: &DirectMessage,
-        place: LogPosition,
+        position: LogPosition,
     ) -> Option<Outcome> {
         let now = self.stored.time;
         let (slot, _) =
             self.inbox_of(client_id).filter(|(_, inbox)| inbox.epoch >= epoch && !inbox.has_expired(now))?;
+
         let mut queued = EnqueueResult::default();
-        if let Some(delivery) = Delivery::direct(direct, place, now) {
-            self.enqueue(
-                slot,
-                delivery,
-                IncomingMessage { message: &direct.message, id: direct.id, is_from_feed: false, recipients: 1 },
-                &mut queued,
-            );
+        if let Some(delivery) = Delivery::direct(direct, position, now) {
+            let incoming =
+                IncomingMessage { message: &direct.message, id: direct.id, is_from_feed: false, recipients: 1 };
+            self.enqueue(slot, delivery, incoming, &mut queued);
         }
 
         Some(Outcome::Queued(queued))
     }
 
-    /// Fans out a message that its proposer will not retry elsewhere. If no member of a shared subscription accepts the
-    /// message, it is kept for a later member or, if there is no space for that, handled by the policy for full queues.
-    fn fan_out_or_orphan(&mut self, publish: &Publish, place: LogPosition, is_from_feed: bool) -> EnqueueResult {
+    /// Fans out a message that its proposer will not retry in another group. If no member of a shared subscription
+    /// accepts the message, it is stored as an orphan. If there is no space for that either, the queue policy applies.
+    fn fan_out_or_orphan(&mut self, publish: &Publish, position: LogPosition, is_from_feed: bool) -> EnqueueResult {
         let message = &publish.message;
-        let mut queued = self.fan_out(publish, place, is_from_feed);
+        let mut queued = self.fan_out(publish, position, is_from_feed);
+
+        // `unserved` lists the shared subscriptions in which no member accepted the message.
         for filter in std::mem::take(&mut queued.unserved) {
-            let published = Delivery::new(message, place, self.stored.time);
-            let Some(delivery) = published.with_options(message.qos, message.retain, Labels::of(&[], Some(&filter)))
-            else {
+            let published = Delivery::new(message, position, self.stored.time);
+            let labels = Labels::of(&[], Some(&filter));
+            let Some(delivery) = published.with_options(message.qos, message.retain, labels) else {
+                // A QoS 0 message is not kept for a later member.
                 continue;
             };
 
-            if publish.to.choice == MemberChoice::Transferred
+            // A message that was transferred to this group is kept regardless of the limits.
+            let incoming = IncomingMessage { message, id: publish.id, is_from_feed, recipients: 1 };
+            let may_store_orphan = publish.to.choice == MemberChoice::Transferred
                 || self.budget().may_park(&filter, &delivery)
-                || self.may_exceed_limits(IncomingMessage { message, id: publish.id, is_from_feed, recipients: 1 })
-            {
+                || self.may_exceed_limits(incoming);
+            if may_store_orphan {
                 self.queues.store_orphan(&mut self.stored, delivery);
                 continue;
             }
 
+            if self.stored.policy.is_none() {
+                self.queues.count_shared_drop(&mut self.stored, &delivery);
+                continue;
+            }
+
+            // Offer the message to a member although its inbox is full. The queue policy then decides what is dropped.
             let to = Recipients { shared: vec![filter], choice: MemberChoice::Overflow, ..Recipients::default() };
             let overflow = Publish { to, ..publish.clone() };
-            if self.stored.policy.is_none() || !self.fan_out(&overflow, place, is_from_feed).unserved.is_empty() {
+            let overflow_result = self.fan_out(&overflow, position, is_from_feed);
+            let found_member = overflow_result.unserved.is_empty();
+            if !found_member {
                 self.queues.count_shared_drop(&mut self.stored, &delivery);
             }
         }
@@ -148,11 +183,13 @@ impl InboxState {
         queued
     }
 
-    fn fan_out(&mut self, publish: &Publish, place: LogPosition, is_from_feed: bool) -> EnqueueResult {
+    /// Queues the message in each inbox with a matching non-shared subscription, and for one member of each shared
+    /// subscription that `publish.to` lists. The result names the shared subscriptions for which no member was found.
+    fn fan_out(&mut self, publish: &Publish, position: LogPosition, is_from_feed: bool) -> EnqueueResult {
         let Publish { message, to, id, .. } = publish;
-        let offer = IncomingMessage { message, id: *id, is_from_feed, recipients: 1 };
-        let published = Delivery::new(message, place, self.stored.time);
-        let delivery_by = |options: Options| {
+        let incoming = IncomingMessage { message, id: *id, is_from_feed, recipients: 1 };
+        let published = Delivery::new(message, position, self.stored.time);
+        let delivery_with = |options: Options| {
             published.with_options(
                 options.qos.min(message.qos),
                 options.retain_as_published && message.retain,
@@ -162,24 +199,28 @@ impl InboxState {
 
         let mut queued = EnqueueResult::default();
         if to.plain {
-            // The group's leader proposes wills and events from its own state, without consulting the routes.
+            // The group's leader proposes wills and events from its own state, so it knows all routes up to this entry.
             let routes_index = if is_from_feed { self.stored.index } else { to.routes_index };
+
+            // The buffer is reused, which saves an allocation for each message.
             let mut matches = std::mem::take(&mut self.matches);
             self.find_matches(publish, &mut matches);
 
-            let offer = IncomingMessage { recipients: matches.len(), ..offer };
+            let incoming = IncomingMessage { recipients: matches.len(), ..incoming };
             for (slot, options) in matches.drain(..) {
+                // Retained messages are still being copied for a new subscription. The older one on this topic must not
+                // be queued after this message.
                 if message.retain && options.is_copying_retained {
                     self.routing.mark_superseded(&mut self.stored.inboxes, slot, &message.topic);
                 }
 
                 if options.qos.min(message.qos) != QoS::AtMostOnce {
-                    if let Some(delivery) = delivery_by(options) {
-                        self.enqueue(slot, delivery, offer, &mut queued);
+                    if let Some(delivery) = delivery_with(options) {
+                        self.enqueue(slot, delivery, incoming, &mut queued);
                     }
                 } else if self.stored.accepts_qos_0(slot, routes_index) {
                     let retain = options.retain_as_published && message.retain;
-                    self.enqueue(slot, published.at_qos_0(retain, options.labels.as_deref()), offer, &mut queued);
+                    self.enqueue(slot, published.at_qos_0(retain, options.labels.as_deref()), incoming, &mut queued);
                 }
             }
 
@@ -188,29 +229,36 @@ impl InboxState {
         }
 
         for filter in &to.shared {
-            if to.choice != MemberChoice::Transferred
+            // The same will can be proposed twice, but only one member may receive it.
+            let is_duplicate_will = to.choice != MemberChoice::Transferred
                 && self.stored.is_tracked_will(*id)
-                && self.stored.queued_ids.any_member_has(*id, filter)
-            {
+                && self.stored.queued_ids.any_member_has(*id, filter);
+            if is_duplicate_will {
                 queued.inboxes += 1;
                 continue;
             }
 
+            // Choose a member, and remember it so that round-robin selection continues after it.
             let member = self.budget().choose_member(filter, to.choice, &published);
             if let Some((slot, _)) = member
                 && !matches!(to.choice, MemberChoice::ByHash(_))
             {
                 match self.stored.round_robin_cursors.get_mut(filter) {
-                    Some(last) => *last = slot,
+                    Some(cursor) => *cursor = slot,
                     None => drop(self.stored.round_robin_cursors.insert(filter.clone(), slot)),
                 }
             }
 
-            match member.and_then(|(slot, options)| Some((slot, delivery_by(options)?))) {
+            let member_delivery = match member {
+                Some((slot, options)) => delivery_with(options).map(|delivery| (slot, delivery)),
+                None => None,
+            };
+            match member_delivery {
+                // A transferred message must not be dropped, so it bypasses the limits and the queue policy.
                 Some((slot, delivery)) if to.choice == MemberChoice::Transferred => {
-                    self.queues.append(&mut self.stored, slot, delivery, 0)
+                    self.queues.append(&mut self.stored, slot, delivery, NO_DEDUPLICATION_ID)
                 }
-                Some((slot, delivery)) => self.enqueue(slot, delivery, offer, &mut queued),
+                Some((slot, delivery)) => self.enqueue(slot, delivery, incoming, &mut queued),
                 None => queued.unserved.push(filter.clone()),
             }
         }
@@ -222,8 +270,8 @@ impl InboxState {
     /// depend on the table's iteration order.
     fn find_matches(&self, publish: &Publish, matches: &mut Vec<(Slot, Options)>) {
         let is_publisher = |slot: Slot| {
-            let both = publish.publisher.as_ref().zip(self.stored.inboxes.get(slot));
-            both.is_some_and(|((client_id, _), inbox)| *client_id == inbox.client_id)
+            let publisher_and_inbox = publish.publisher.as_ref().zip(self.stored.inboxes.get(slot));
+            publisher_and_inbox.is_some_and(|((client_id, _), inbox)| *client_id == inbox.client_id)
         };
 
         let Publish { message, to, .. } = publish;
@@ -231,12 +279,14 @@ impl InboxState {
             if !(options.no_local && is_publisher(slot)) {
                 matches.push((slot, options.clone()));
             } else if options.is_copying_retained {
-                // No Local suppresses this delivery, so use the default QoS 0, which queues nothing for a connected
-                // client. The match is kept so that the older retained message on this topic is not copied.
+                // No Local suppresses this delivery, but the caller must still learn that the message supersedes the
+                // retained one on its topic. The default options have QoS 0, which queues nothing for a connected
+                // client.
                 matches.push((slot, Options { is_copying_retained: true, ..Options::default() }));
             }
         });
 
+        // Merge the matches of each inbox into one.
         matches.sort_unstable_by_key(|(slot, _)| *slot);
         matches.dedup_by(|(slot, options), (kept_slot, kept)| {
             if slot == kept_slot {
@@ -247,28 +297,32 @@ impl InboxState {
     }
 
     /// Appends the delivery if it fits, and applies the queue policy otherwise.
-    fn enqueue(&mut self, slot: Slot, delivery: Delivery, offer: IncomingMessage<'_>, queued: &mut EnqueueResult) {
+    fn enqueue(&mut self, slot: Slot, delivery: Delivery, incoming: IncomingMessage<'_>, queued: &mut EnqueueResult) {
         let now = self.stored.time;
         let Some(inbox) = self.stored.inboxes.get(slot).filter(|inbox| !inbox.has_expired(now)) else { return };
 
         let budget = self.budget();
-        let allowance = budget.allowance(inbox, &offer.message.topic, offer.recipients);
-        if self.stored.queued_ids.client_has(offer.id, &inbox.client_id, delivery.shared()) {
+        let allowance = budget.allowance(inbox, &incoming.message.topic, incoming.recipients);
+        let is_duplicate = self.stored.queued_ids.client_has(incoming.id, &inbox.client_id, delivery.shared());
+        if is_duplicate {
             queued.inboxes += 1;
         } else if budget.has_capacity(inbox, &delivery, allowance)
-            || !delivery.is_qos_0() && self.may_exceed_limits(offer)
+            || (!delivery.is_qos_0() && self.may_exceed_limits(incoming))
         {
-            self.queues.append(&mut self.stored, slot, delivery, offer.id);
+            self.queues.append(&mut self.stored, slot, delivery, incoming.id);
             queued.inboxes += 1;
         } else {
-            if self.stored.policy == Some(QueuePolicy::DropOldest) && self.drop_oldest_for(slot, &delivery, allowance) {
-                self.queues.append(&mut self.stored, slot, delivery, offer.id);
+            // The queue is full, so either its oldest messages or the new message are dropped.
+            let has_freed_space =
+                self.stored.policy == Some(QueuePolicy::DropOldest) && self.drop_oldest_for(slot, &delivery, allowance);
+            if has_freed_space {
+                self.queues.append(&mut self.stored, slot, delivery, incoming.id);
                 queued.inboxes += 1;
             } else {
                 self.queues.count_drop(&mut self.stored, slot, &delivery);
             }
 
-            if offer.is_event() {
+            if incoming.is_event() {
                 self.queues.record_missed_event(&mut self.stored, slot);
             }
         }
@@ -277,33 +331,40 @@ impl InboxState {
     }
 
     /// Returns true if the message may enter a full queue. Under `reject`, the publisher's node checks for space first,
-    /// so messages that were in flight when the queue filled up are accepted.
-    fn may_exceed_limits(&self, offer: IncomingMessage<'_>) -> bool {
+    /// so messages that were in flight when the queue filled up are accepted, up to twice the group's byte limit.
+    fn may_exceed_limits(&self, incoming: IncomingMessage<'_>) -> bool {
         self.stored.policy == Some(QueuePolicy::Reject)
-            && !offer.is_from_feed
-            && !offer.is_event()
+            && !incoming.is_from_feed
+            && !incoming.is_event()
             && self.budget().group_bytes() / 2 < self.budget().group_bytes_max()
     }
 
     /// Drops the oldest messages until the new message fits, or until as many bytes are freed as the new message takes.
-    /// A queue above its limit therefore does not shrink to the limit at once.
+    /// A queue above its limit therefore does not shrink to the limit at once. Returns true if the new message may be
+    /// appended.
     fn drop_oldest_for(&mut self, slot: Slot, new: &Delivery, allowance: Allowance) -> bool {
-        let inbox = self.stored.inboxes.get(slot).filter(|inbox| inbox.import_buffer().is_none());
-        let Some(inbox) = inbox.filter(|_| self.budget().group_has_capacity(new)) else { return false };
+        let Some(inbox) = self.stored.inboxes.get(slot) else { return false };
+        let is_importing = inbox.import_buffer().is_some();
+        if is_importing || !self.budget().group_has_capacity(new) {
+            return false;
+        }
 
-        // The queue itself is not full, and its oldest message may not be a broadcast.
+        // Only the lower limit for broadcasts rejects the message, and the queue itself is not full. Nothing is dropped
+        // for it, because the oldest message may not be a broadcast.
         if allowance == Allowance::Restricted && self.budget().has_capacity(inbox, new, Allowance::Normal) {
             return false;
         }
 
-        let sent = inbox.sent_upper_bound(true);
+        // Only a group with a queue policy gets here, and such a group limits a connection by its count of messages.
+        let by_count = true;
+        let first_unsent = inbox.sent_upper_bound(by_count);
         let bytes_before = inbox.queue.bytes();
 
-        // Prefer to drop messages numbered `sent` or higher. The connection may already have read earlier ones, and
-        // would deliver them although they count as dropped.
+        // Prefer to drop messages numbered `first_unsent` or higher. The connection may already have read earlier ones,
+        // and would deliver them although they count as dropped.
         let remove_one = |inbox: &mut Inbox| {
-            let unread = inbox.connection.is_some().then(|| inbox.queue.remove_first_from(sent)).flatten();
-            unread.or_else(|| inbox.queue.remove_oldest(sent))
+            let unread = if inbox.connection.is_some() { inbox.queue.remove_first_from(first_unsent) } else { None };
+            unread.or_else(|| inbox.queue.remove_oldest(first_unsent))
         };
 
         while let Some(oldest) = self.stored.inboxes.get_mut(slot).and_then(remove_one) {
@@ -312,9 +373,9 @@ impl InboxState {
             self.queues.update_offline_backlogs(&self.stored.inboxes, slot, &oldest);
 
             let Some(inbox) = self.stored.inboxes.get(slot) else { break };
-            let bytes = inbox.queue.bytes();
-            if bytes == 0
-                || bytes + u64::from(new.bytes) <= bytes_before
+            let bytes_left = inbox.queue.bytes();
+            if bytes_left == 0
+                || bytes_left + u64::from(new.bytes) <= bytes_before
                 || self.budget().has_capacity(inbox, new, allowance)
             {
                 return true;
@@ -325,54 +386,60 @@ impl InboxState {
     }
 
     /// Copies messages exactly once from another group's log or a partition's feed: the log entry that contains the
-    /// messages also advances the stored read offset.
-    pub(crate) fn ingest(&mut self, take: &Ingest, place: LogPosition) -> Outcome {
-        match take.source {
+    /// messages also advances the stored read offset. A batch that does not start at that offset, or does not advance
+    /// it, is ignored. The outcome has the offset at which the next batch must start.
+    pub(crate) fn ingest(&mut self, ingest: &Ingest, position: LogPosition) -> Outcome {
+        match ingest.source {
             IngestSource::Group { group, from, until } => {
-                let bookmark = self.stored.group_offsets.get(&group).copied().unwrap_or(0);
-                if bookmark != from || until <= from {
-                    return Outcome::GroupOffset(bookmark);
+                let stored_offset = self.stored.group_offsets.get(&group).copied().unwrap_or(0);
+                if stored_offset != from || until <= from {
+                    return Outcome::GroupOffset(stored_offset);
                 }
 
                 self.stored.group_offsets.insert(group, until);
-                self.ingest_contents(take, place);
+                self.ingest_contents(ingest, position);
                 Outcome::GroupOffset(until)
             }
             IngestSource::Feed { partition, after, through } => {
-                let bookmark = self.feed_offset(partition);
-                if bookmark != after || Some(through) <= after {
-                    return Outcome::FeedOffset(bookmark, Vec::new());
+                let stored_offset = self.feed_offset(partition);
+                if stored_offset != after || Some(through) <= after {
+                    return Outcome::FeedOffset(stored_offset, Vec::new());
                 }
+
                 self.stored.feed_offsets.insert(partition, through);
-                Outcome::FeedOffset(Some(through), self.ingest_contents(take, place))
+                Outcome::FeedOffset(Some(through), self.ingest_contents(ingest, position))
             }
         }
     }
 
-    fn ingest_contents(&mut self, take: &Ingest, place: LogPosition) -> Vec<EndedSession> {
+    /// Applies the session changes and messages of a batch. Returns the sessions that new sessions have replaced.
+    fn ingest_contents(&mut self, ingest: &Ingest, position: LogPosition) -> Vec<EndedSession> {
         let mut ended = Vec::new();
-        for (client_id, epoch) in &take.new_sessions {
+        for (client_id, epoch) in &ingest.new_sessions {
             if let Some((slot, _)) = self.inbox_of(client_id).filter(|(_, inbox)| inbox.epoch < *epoch) {
                 ended.extend(self.remove_inbox(slot));
             }
             self.stored.epochs.insert_max(client_id, *epoch);
         }
 
-        for (publish, place) in take.messages.iter().zip(place.onwards()) {
-            self.fan_out_or_orphan(publish, place, matches!(take.source, IngestSource::Feed { .. }));
+        for (publish, position) in ingest.messages.iter().zip(position.onwards()) {
+            self.fan_out_or_orphan(publish, position, matches!(ingest.source, IngestSource::Feed { .. }));
         }
 
-        for (client_id, epoch) in &take.closed_connections {
+        // Raise the client's epoch past the closed connection, so that its late commands are rejected as stale.
+        for (client_id, epoch) in &ingest.closed_connections {
             self.stored.epochs.insert_max(client_id, Epoch(epoch.0.saturating_add(1)));
         }
 
         ended
     }
 
+    /// Appends a message's records to the spools. If the command includes the `Accept` of a QoS 2 message, the records
+    /// are appended only if its packet id is new.
     pub(crate) fn export(
         &mut self,
         Exports { exports, publisher, accept }: &Exports,
-        place: LogPosition,
+        position: LogPosition,
     ) -> Option<Outcome> {
         if let Some((client_id, epoch)) = publisher
             && self.stored.epochs.insert_max(client_id, *epoch) > *epoch
@@ -385,58 +452,69 @@ impl InboxState {
             Some(Operation::Accept { attachment, packet_id, publish, other_groups }) => {
                 let slot = self.queues.attachments.get(attachment).copied()?;
                 let is_new = !self.stored.inboxes.get(slot)?.awaiting_pubrel.iter().any(|id| id == *packet_id);
-                (self.accept(slot, *packet_id, publish.as_ref(), other_groups, place)?, is_new)
+                (self.accept(slot, *packet_id, publish.as_ref(), other_groups, position)?, is_new)
             }
             Some(_) => return None,
         };
 
         if is_new {
-            exports.iter().for_each(|export| self.stored.spools.export(export, &mut self.spool_appends));
+            for export in exports {
+                self.stored.spools.export(export, &mut self.spool_appends);
+            }
         }
 
         Some(outcome)
     }
 
+    /// Stores or releases receipts. A receipt shows that the records of a QoS 2 message are already in the spools, so
+    /// that a resent PUBLISH does not append them again.
     pub(crate) fn change_receipts(&mut self, change: &ReceiptChange) -> Option<Outcome> {
-        (self.stored.epochs.insert_max(&change.client_id, change.epoch) == change.epoch).then_some(())?;
+        let latest_epoch = self.stored.epochs.insert_max(&change.client_id, change.epoch);
+        if latest_epoch != change.epoch {
+            return None;
+        }
+
         self.stored.spools.change_receipts(change, &mut self.spool_appends);
         Some(Outcome::Done)
     }
 
     /// Applies the effects of a republished record once, however often its sink repeats it.
-    pub(crate) fn republish(&mut self, Republish { record, action }: &Republish, place: LogPosition) -> Outcome {
+    pub(crate) fn republish(&mut self, Republish { record, action }: &Republish, position: LogPosition) -> Outcome {
         let applied = &mut self.stored.republished;
         match action {
             RepublishAction::Export(exports) => {
-                // A message can have several records for one spool.
-                let mut spools: BTreeSet<_> = exports.iter().flat_map(|export| &export.spools).collect();
-                spools.retain(|spool| applied.insert(record, Some(spool), place.index));
+                // Find the spools for which this record is not a duplicate. Each spool is checked only once, because
+                // several exports can name the same spool.
+                let mut new_spools: BTreeSet<_> = exports.iter().flat_map(|export| &export.spools).collect();
+                new_spools.retain(|spool| applied.insert(record, Some(spool), position.index));
                 for mut export in exports.iter().cloned() {
-                    export.spools.retain(|spool| spools.contains(spool));
+                    export.spools.retain(|spool| new_spools.contains(spool));
                     self.stored.spools.export(&export, &mut self.spool_appends);
                 }
 
                 Outcome::Done
             }
             RepublishAction::Publish { publish, other_groups } => {
-                let is_new = applied.insert(record, None, place.index);
-                Outcome::Queued(match publish.as_ref().filter(|_| is_new) {
-                    Some(publish) => self.fan_out_and_relay(publish, other_groups, place),
-                    None => EnqueueResult::default(),
-                })
+                let is_new = applied.insert(record, None, position.index);
+                let queued = match publish {
+                    Some(publish) if is_new => self.fan_out_and_relay(publish, other_groups, position),
+                    _ => EnqueueResult::default(),
+                };
+                Outcome::Queued(queued)
             }
         }
     }
 }
 
+/// Merges the options of another matching subscription of the same inbox into `kept`.
 fn merge(kept: &mut Options, other: &Options) {
     kept.qos = kept.qos.max(other.qos); // MQTT-3.3.4-2
     kept.retain_as_published |= other.retain_as_published;
     kept.is_copying_retained |= other.is_copying_retained;
 
     if other.labels.is_some() {
-        let both = kept.labels.iter().chain(&other.labels);
-        let mut ids: Vec<_> = both.flat_map(|labels| &labels.subscription_ids).copied().collect();
+        let all_labels = kept.labels.iter().chain(&other.labels);
+        let mut ids: Vec<_> = all_labels.flat_map(|labels| &labels.subscription_ids).copied().collect();
         ids.sort_unstable();
         kept.labels = Labels::of(&ids, None);
     }

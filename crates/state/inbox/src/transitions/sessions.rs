@@ -1,4 +1,8 @@
 //! The commands that create, attach, change and end sessions.
+//!
+//! To attach is to bind a connection to its client's inbox. A session is identified by the epoch at which it began. An
+//! import moves a session from a node's memory into an inbox, and new messages wait in the import buffer until it is
+//! complete. A command that returns `None` is stale: for example, a later connection has attached.
 
 use std::sync::Arc;
 
@@ -15,40 +19,50 @@ use crate::parts::login::Login;
 use crate::parts::subscribed::StoredSubscription;
 use crate::parts::window::ChangeWindow;
 use crate::query::LogPosition;
+use crate::queues::NO_DEDUPLICATION_ID;
 use crate::state::InboxState;
 
 impl InboxState {
+    /// Binds a connection to the client's inbox. Resumes the stored session if possible, and creates an empty inbox
+    /// otherwise. Returns `None` if the client has a later connection.
     pub(crate) fn attach(&mut self, owner: Owner, attach: &Attach) -> Option<Outcome> {
-        if self.epoch_of(&attach.client_id).max(self.stored.epochs.get(&attach.client_id)) > Some(attach.epoch) {
+        let latest_epoch = self.epoch_of(&attach.client_id).max(self.stored.epochs.get(&attach.client_id));
+        if latest_epoch > Some(attach.epoch) {
             return None;
         }
 
-        let resumes = |inbox: &Inbox| {
+        // A session is resumed only by the same user, and only if it has not expired and is not partly imported.
+        let can_resume = |inbox: &Inbox| {
             (inbox.session, inbox.login.username()) == (attach.session, &*attach.username)
                 && !inbox.has_expired(self.stored.time)
                 && inbox.import_buffer().is_none()
         };
 
-        let (kept, ended) = match self.inbox_of(&attach.client_id) {
-            Some((slot, inbox)) if resumes(inbox) => (Some(slot), None),
+        let (resumed_slot, ended_session) = match self.inbox_of(&attach.client_id) {
+            Some((slot, inbox)) if can_resume(inbox) => (Some(slot), None),
             Some((slot, _)) => (None, self.remove_inbox(slot)),
             None if self.budget().has_capacity_for_inbox() => (None, None),
             None => return Some(Outcome::Full),
         };
 
         let login = || Login::new(&attach.username, &attach.identity);
-        let slot = kept.unwrap_or_else(|| self.insert_inbox(Inbox::new(&attach.client_id, login(), attach.session)));
+        let slot =
+            resumed_slot.unwrap_or_else(|| self.insert_inbox(Inbox::new(&attach.client_id, login(), attach.session)));
         self.queues.unindex_offline(&self.stored.inboxes, slot);
 
         let inbox = self.stored.inboxes.get_mut(slot)?;
-        if let Some(former) = &inbox.connection {
-            self.queues.attachments.remove(&former.attachment);
-            self.queues.record_change(inbox.node, self.stored.index, former.attachment);
+        // If a connection is still attached, detach it and notify its node. Otherwise the client was offline, and its
+        // subscriptions must be indexed as connected again.
+        if let Some(previous_connection) = &inbox.connection {
+            self.queues.attachments.remove(&previous_connection.attachment);
+            self.queues.record_change(inbox.node, self.stored.index, previous_connection.attachment);
         } else {
             self.routing.change_presence(slot, inbox, Some(inbox.node), None);
         }
 
-        inbox.sent_below = inbox.sent_upper_bound(self.stored.policy.is_some());
+        // The previous connection may have sent messages without reporting them.
+        let by_count = self.stored.policy.is_some();
+        inbox.sent_below = inbox.sent_upper_bound(by_count);
         inbox.queue.unpack();
         inbox.epoch = attach.epoch;
         inbox.node = owner.node;
@@ -58,6 +72,7 @@ impl InboxState {
             inbox.login = login();
         }
 
+        // Give the connection a new attachment id, which its later commands carry.
         self.stored.last_attachment.0 += 1;
         self.queues.attachments.insert(self.stored.last_attachment, slot);
         inbox.connection = Some(Box::new(Connection {
@@ -65,13 +80,18 @@ impl InboxState {
             incarnation: owner.incarnation,
             last_progress_at: self.stored.time,
             missed_events: 0,
-            import_buffer: (attach.expects_import && kept.is_none()).then(Box::default),
+            import_buffer: (attach.expects_import && resumed_slot.is_none()).then(Box::default),
             last_change_index: None,
         }));
 
         self.stored.forget_detach(slot);
         let suspended = self.stored.inboxes.get(slot)?.suspended_filters();
-        Some(match self.attach_outcome(slot, kept.is_some(), ended)? {
+        let is_resumed = resumed_slot.is_some();
+        let outcome = self.attach_outcome(slot, is_resumed, ended_session)?;
+
+        // Extended variants of the outcome report suspended subscriptions, and whether the group requires read checks.
+        // It does if it may have queued messages that their recipients are not permitted to read.
+        Some(match outcome {
             Outcome::Attached(attached) if !suspended.is_empty() => {
                 let requires_read_checks = self.stored.requires_read_checks;
                 Outcome::AttachedWithSuspensions { attached, requires_read_checks, suspended }
@@ -98,12 +118,15 @@ impl InboxState {
         })))
     }
 
-    pub(crate) fn detach(&mut self, progress: &Progress, sent: u64, expiry_s: u32) -> Option<Outcome> {
+    /// Applies the connection's last progress report and marks the client offline. The connection has sent the messages
+    /// numbered below `sent_below`.
+    pub(crate) fn detach(&mut self, progress: &Progress, sent_below: u64, expiry_s: u32) -> Option<Outcome> {
         let slot = self.queues.apply_progress(&mut self.stored, progress)?;
         self.stored.inboxes.get_mut(slot)?.expiry_s = expiry_s;
-        Some(Outcome::Ended(self.disconnect(slot, sent).into_iter().collect()))
+        Some(Outcome::Ended(self.disconnect(slot, sent_below).into_iter().collect()))
     }
 
+    /// Disconnects all clients of the node's incarnations up to and including `up_to`. A repeated fence has no effect.
     pub(crate) fn fence(&mut self, node: NodeId, up_to: Incarnation) -> Outcome {
         if self.fenced_up_to(node) >= Some(up_to) {
             return Outcome::Ended(Vec::new());
@@ -113,13 +136,16 @@ impl InboxState {
         self.queues.losses.fence(node, up_to);
         self.stored.last_batches.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
 
-        let fenced = |slot: &Slot| {
+        // A fenced connection cannot report what it has sent, so the upper bound is assumed.
+        let fenced_connection = |slot: &Slot| {
             let inbox = self.stored.inboxes.get(*slot).filter(|inbox| inbox.node == node)?;
-            (inbox.connection.as_ref()?.incarnation <= up_to)
-                .then(|| (*slot, inbox.sent_upper_bound(self.stored.policy.is_some())))
+            if inbox.connection.as_ref()?.incarnation > up_to {
+                return None;
+            }
+            Some((*slot, inbox.sent_upper_bound(self.stored.policy.is_some())))
         };
-        let fenced: Vec<_> = self.queues.attachments.values().filter_map(fenced).collect();
-        let ended = fenced.into_iter().filter_map(|(slot, sent)| self.disconnect(slot, sent)).collect();
+        let fenced: Vec<_> = self.queues.attachments.values().filter_map(fenced_connection).collect();
+        let ended = fenced.into_iter().filter_map(|(slot, sent_below)| self.disconnect(slot, sent_below)).collect();
 
         // Discard the list of this node's recently changed inboxes, because the node may never return. If the node is
         // still running, it checks all its inboxes once instead.
@@ -127,14 +153,17 @@ impl InboxState {
         Outcome::Ended(ended)
     }
 
-    fn disconnect(&mut self, slot: Slot, sent: u64) -> Option<EndedSession> {
+    /// Marks the client offline. If the session's expiry is 0, removes the inbox and returns the ended session. An
+    /// inbox whose import is incomplete is removed too.
+    fn disconnect(&mut self, slot: Slot, sent_below: u64) -> Option<EndedSession> {
         let inbox = self.stored.inboxes.get_mut(slot)?;
         if inbox.import_buffer().is_some() {
             return self.remove_inbox(slot);
         }
 
-        self.queues.attachments.remove(&inbox.connection.take()?.attachment);
-        inbox.sent_below = inbox.sent_below.max(sent.min(inbox.queue.next()));
+        let attachment = inbox.connection.take()?.attachment;
+        self.queues.attachments.remove(&attachment);
+        inbox.sent_below = inbox.sent_below.max(sent_below.min(inbox.queue.next()));
         inbox.ends_at = self.stored.time.plus_ms(u64::from(inbox.expiry_s) * 1000);
         self.routing.change_presence(slot, inbox, None, Some(inbox.node));
 
@@ -142,6 +171,7 @@ impl InboxState {
             return self.remove_inbox(slot);
         }
 
+        // The inbox of an offline client is stored in a compact form.
         inbox.queue.pack();
         inbox.awaiting_pubrel.shrink();
         self.stored.record_detach(slot);
@@ -182,25 +212,34 @@ impl InboxState {
             self.routing.unindex(slot, &inbox, subscribed);
         }
 
-        let sent = inbox.sent_upper_bound(self.stored.policy.is_some());
-        let mut lost = 0;
+        // Messages of shared subscriptions are kept for other members, except pinned ones: QoS 2 messages that this
+        // client may have received. The remaining QoS 1 and 2 messages are lost.
+        let sent_below = inbox.sent_upper_bound(self.stored.policy.is_some());
+        let mut lost_count = 0;
         for delivery in inbox.deliveries() {
             self.queues.needed.remove_reference(&delivery);
-            if let Some(filter) = delivery.shared().filter(|_| !delivery.is_pinned(sent)).cloned() {
+            if let Some(filter) = delivery.shared()
+                && !delivery.is_pinned(sent_below)
+            {
+                let filter = filter.clone();
                 if self.stored.policy.is_some() {
                     self.queues.parked_by.insert(filter, inbox.client_id.clone());
                 }
                 self.queues.store_orphan(&mut self.stored, delivery);
             } else if !delivery.is_qos_0() && delivery.log_position().is_some() {
-                lost += 1;
+                lost_count += 1;
             }
         }
 
         let has_expired = inbox.expiry_s > 0 && inbox.has_expired(self.stored.time);
         let reason = if has_expired { LossReason::SessionExpired } else { LossReason::SessionDeleted };
-        self.queues.losses.add(Loss::of_client(reason, &inbox.client_id), lost);
+        self.queues.losses.add(Loss::of_client(reason, &inbox.client_id), lost_count);
 
-        inbox.import_buffer().is_none().then(|| EndedSession {
+        if inbox.import_buffer().is_some() {
+            return None;
+        }
+
+        Some(EndedSession {
             client_id: inbox.client_id.clone(),
             username: inbox.login.username().into(),
             epoch: inbox.epoch,
@@ -215,11 +254,13 @@ impl InboxState {
         Some(Outcome::Done)
     }
 
-    /// Applies only to offline clients. A connected client's expired messages are skipped when its inbox is read.
+    /// Removes expired sessions and messages from up to `max` inboxes of offline clients. A connected client's expired
+    /// messages are skipped when its inbox is read.
     pub(crate) fn expire(&mut self, max: u32) -> Outcome {
         let now = self.stored.time;
         let due = self.queues.expiry_index.iter().take_while(|(at, _)| *at <= now);
         let due: Vec<_> = due.take(max as usize).map(|(_, slot)| *slot).collect();
+
         let mut ended = Vec::new();
         for slot in due {
             if self.stored.inboxes.get(slot).is_some_and(|inbox| inbox.has_expired(now)) {
@@ -228,32 +269,32 @@ impl InboxState {
                 let expired = self.queues.remove_offline_messages(
                     &mut self.stored,
                     slot,
-                    |one| one.expires_at.is_some_and(|at| at.get() <= now.0),
+                    |delivery| delivery.expires_at.is_some_and(|at| at.get() <= now.0),
                     |_| true,
                 );
 
                 self.stored.dropped_expired += expired.len() as u64;
-                expired
-                    .iter()
-                    .for_each(|one| self.queues.record_loss(&self.stored.inboxes, LossReason::Expired, slot, one));
+                for delivery in &expired {
+                    self.queues.record_loss(&self.stored.inboxes, LossReason::Expired, slot, delivery);
+                }
             }
         }
 
         Outcome::Ended(ended)
     }
 
-    /// Imports a session from a node's memory.
-    pub(crate) fn import(&mut self, slot: Slot, import: &Import, place: LogPosition) -> Option<Outcome> {
+    /// Imports one part of a session from a node's memory. The messages keep their numbers, and so their packet ids.
+    pub(crate) fn import(&mut self, slot: Slot, import: &Import, position: LogPosition) -> Option<Outcome> {
         let inbox = self.stored.inboxes.get_mut(slot).filter(|inbox| inbox.import_buffer().is_some())?;
-        let mut places = place.onwards();
+        let mut positions = position.onwards();
         for (number, direct) in &import.messages {
             let delivery = match direct {
-                Some(direct) => Delivery::direct(direct, places.next()?, self.stored.time),
+                Some(direct) => Delivery::direct(direct, positions.next()?, self.stored.time),
                 None => Some(Delivery::pubrel_pending(*number)),
             };
             let Some(delivery) = delivery else { continue };
 
-            if let Some(direct) = direct.as_ref().filter(|direct| direct.id != 0) {
+            if let Some(direct) = direct.as_ref().filter(|direct| direct.id != NO_DEDUPLICATION_ID) {
                 self.stored.queued_ids.record_import(direct.id, &inbox.client_id, direct.shared.as_ref());
             }
 
@@ -275,18 +316,22 @@ impl InboxState {
         let connection = inbox.connection.as_mut()?;
         connection.last_progress_at = self.stored.time;
 
-        let set_aside = connection.import_buffer.take()?;
-        for (delivery, id) in set_aside.iter_from(0) {
+        // Append the messages that arrived during the import, unless the imported session already had them.
+        let import_buffer = connection.import_buffer.take()?;
+        for (delivery, id) in import_buffer.iter_from(0) {
             self.queues.needed.remove_reference(delivery);
             if !self.stored.queued_ids.client_has(*id, &self.stored.inboxes.get(slot)?.client_id, delivery.shared()) {
                 self.queues.append(&mut self.stored, slot, delivery.clone(), *id);
             }
         }
 
-        self.attach_outcome(slot, true, None)
+        let is_resumed = true;
+        self.attach_outcome(slot, is_resumed, None)
     }
 
-    pub(crate) fn restore(&mut self, part: &Restore, place: LogPosition) -> Option<Outcome> {
+    /// Restores one part of a backup. Parts apply in order: a repeated part succeeds without effect, and a part after a
+    /// gap returns `None`.
+    pub(crate) fn restore(&mut self, part: &Restore, position: LogPosition) -> Option<Outcome> {
         if part.number != self.stored.restored_parts {
             return (part.number < self.stored.restored_parts).then_some(Outcome::Done);
         }
@@ -294,13 +339,15 @@ impl InboxState {
         self.stored.restored_parts += 1;
         part.sessions.iter().for_each(|session| self.restore_session(session));
 
-        for ((message, recipients), place) in part.messages.iter().zip(place.onwards()) {
-            let published = Delivery::new(message, place, self.stored.time);
+        for ((message, recipients), position) in part.messages.iter().zip(position.onwards()) {
+            let published = Delivery::new(message, position, self.stored.time);
             for to in recipients {
                 let delivery =
                     published.with_options(to.qos, to.retain, Labels::of(&to.subscription_ids, to.shared.as_ref()));
                 match (self.clients.get(&to.client_id, &self.stored.inboxes), delivery) {
-                    (Some(slot), Some(delivery)) => self.queues.append(&mut self.stored, slot, delivery, 0),
+                    (Some(slot), Some(delivery)) => {
+                        self.queues.append(&mut self.stored, slot, delivery, NO_DEDUPLICATION_ID)
+                    }
                     // The message has no inbox: its session has expired since the backup, or it was parked. Park it if
                     // it belongs to a shared subscription, and drop it otherwise.
                     (None, Some(delivery)) if self.stored.policy.is_some() && delivery.shared().is_some() => {
@@ -357,7 +404,8 @@ impl InboxState {
         self.inbox_of(client_id).filter(|(_, inbox)| inbox.connection.is_none() && inbox.epoch == epoch)
     }
 
-    /// Queues retained messages for a new subscription, but never after a newer message on their topic.
+    /// Queues one partition's retained messages for a new subscription, but never after a newer message on their topic.
+    /// Stops when the inbox is full, and returns how many of `messages` were processed.
     pub(crate) fn copy_retained(
         &mut self,
         slot: Slot,
@@ -365,48 +413,54 @@ impl InboxState {
         partition: PartitionId,
         messages: &[Arc<Message>],
         is_last: bool,
-        place: LogPosition,
+        position: LogPosition,
     ) -> Option<Outcome> {
         let inbox = self.stored.inboxes.get(slot)?;
-        let at = inbox.position_of(filter).ok()?;
-        if inbox.subscriptions[at].is_suspended && !messages.is_empty() {
+        let subscription_index = inbox.position_of(filter).ok()?;
+        if inbox.subscriptions[subscription_index].is_suspended && !messages.is_empty() {
             return None;
         }
 
-        let labels = Labels::of(inbox.subscriptions[at].subscription_id.as_slice(), None);
-        let mut copied = 0;
-        for (message, place) in messages.iter().zip(place.onwards()) {
+        let labels = Labels::of(inbox.subscriptions[subscription_index].subscription_id.as_slice(), None);
+        let mut processed = 0;
+        for (message, position) in messages.iter().zip(position.onwards()) {
             let inbox = self.stored.inboxes.get(slot)?;
-            let subscribed = &inbox.subscriptions[at];
-            let published = Delivery::new(message, place, self.stored.time);
+            let subscribed = &inbox.subscriptions[subscription_index];
+            let published = Delivery::new(message, position, self.stored.time);
             let delivery = published.with_options(subscribed.qos.min(message.qos), true, labels.clone());
             match (delivery, &subscribed.retained_copy.as_ref()?.superseded_topics) {
+                // QoS 0 messages are not queued here.
                 (None, _) => {}
+                // Too many topics were superseded to track them, so this message may be outdated.
                 (Some(delivery), None) => self.queues.count_drop(&mut self.stored, slot, &delivery),
+                // A newer retained message was published on this topic during the copy.
                 (Some(_), Some(topics)) if topics.contains(&xxh3_64(message.topic.as_bytes())) => {}
                 (Some(delivery), _) if self.budget().has_capacity_for_retained(inbox, &delivery) => {
-                    self.queues.append(&mut self.stored, slot, delivery, 0)
+                    self.queues.append(&mut self.stored, slot, delivery, NO_DEDUPLICATION_ID)
                 }
+                // The inbox is full.
                 (Some(_), _) => break,
             }
 
-            copied += 1;
+            processed += 1;
         }
 
+        // Store where the copy must continue.
         let inbox = self.stored.inboxes.get_mut(slot)?;
-        let subscribed = &mut inbox.subscriptions[at];
-        let bookmark = &mut subscribed.retained_copy.as_mut()?.offset;
-        let after = messages[..copied].last().map(|last| last.topic.clone());
-        if after.is_some() || partition > bookmark.partition {
-            *bookmark = RetainedOffset { partition, after };
+        let subscribed = &mut inbox.subscriptions[subscription_index];
+        let offset = &mut subscribed.retained_copy.as_mut()?.offset;
+        let after = messages[..processed].last().map(|last| last.topic.clone());
+        if after.is_some() || partition > offset.partition {
+            *offset = RetainedOffset { partition, after };
         }
 
-        if is_last && copied == messages.len() {
+        // The copy is complete. The subscription is indexed again, so that its matches are no longer marked as copying.
+        if is_last && processed == messages.len() {
             self.routing.superseded_count -= subscribed.superseded_count();
             subscribed.retained_copy = None;
             self.routing.filters.replace(slot, &inbox.client_id, Some((subscribed, None)), Some((subscribed, None)));
         }
 
-        Some(Outcome::Copied(copied as u32))
+        Some(Outcome::Copied(processed as u32))
     }
 }

@@ -48,6 +48,7 @@ impl DisconnectContext<'_> {
         let time = self.timeline.time;
         let (Presence::Online { will, .. } | Presence::Returned { will, .. }) = &mut record.presence else { return };
         let will = if reason.triggers_will() { will.take() } else { None };
+
         record.presence = Presence::Offline { at: time, reason, will_due: None };
         *self.online = self.online.saturating_sub(1);
         if record.can_expire() {
@@ -65,15 +66,15 @@ impl DisconnectContext<'_> {
 
     /// Fires, schedules or cancels the will of a claim that has just ended.
     fn handle_will(&mut self, client_id: &ClientId, record: &mut Record, will: Box<Will>, successor: Successor) {
-        let wait_ms = record.effective_will_delay_ms(will.delay_s);
+        let delay_ms = record.effective_will_delay_ms(will.delay_s);
         match successor {
             // The new connection resumes the session before the will is due, so the will is cancelled (MQTT-3.1.3-9).
-            Successor::Connection { clean_start: false } if wait_ms > 0 => {}
+            Successor::Connection { clean_start: false } if delay_ms > 0 => {}
             // The will is due now: a clean start or an expiry of 0 ends the session, or the will has no delay.
             Successor::Connection { .. } => self.fire_will(client_id, record, will),
-            Successor::None if wait_ms == 0 => self.fire_will(client_id, record, will),
+            Successor::None if delay_ms == 0 => self.fire_will(client_id, record, will),
             Successor::None | Successor::NoneAfterNodeLoss => {
-                let due = self.timeline.time.plus_ms(wait_ms);
+                let due = self.timeline.time.plus_ms(delay_ms);
                 let scheduled = ScheduledWill { client_id: client_id.clone(), owner: record.owner, will };
                 self.wills.schedule(due, record.epoch, scheduled);
                 if let Presence::Offline { will_due, .. } = &mut record.presence {
@@ -114,6 +115,7 @@ impl DisconnectContext<'_> {
         }
     }
 
+    /// Appends the will to the feed, from which it is published.
     fn fire_will(&mut self, client_id: &ClientId, record: &Record, will: Box<Will>) {
         self.timeline.record(client_id, (record.epoch, record.owner), Transition::WillDue(will), None);
     }

@@ -1,6 +1,9 @@
 //! Applies log entries to a partition, beginning at [`PartitionState::apply`].
 //!
 //! `claim.rs` has the rules for claims, `disconnect.rs` the effects of a disconnect, and `restore.rs` those of a restore.
+//!
+//! Each owner (an incarnation of a node) numbers its operations consecutively, so that a retry can be recognized. The
+//! feed is the partition's ordered record of connects, disconnects and due wills.
 
 mod claim;
 pub(crate) mod disconnect;
@@ -25,12 +28,12 @@ impl PartitionState {
         self.apply_keeping(index, command, &mut |_, _| false)
     }
 
-    /// Like [`Self::apply`], but an expired record is deleted only if `keeps` returns false for it.
+    /// Like [`Self::apply`], but an expired record is deleted only if `must_keep` returns false for it.
     pub fn apply_keeping(
         &mut self,
         index: LogIndex,
         command: PartitionCommand,
-        keeps: &mut dyn FnMut(&ClientId, &Record) -> bool,
+        must_keep: &mut dyn FnMut(&ClientId, &Record) -> bool,
     ) -> Vec<Vec<Outcome>> {
         self.timeline.advance(index, command.at);
         for step in command.housekeeping {
@@ -38,8 +41,9 @@ impl PartitionState {
                 MaintenanceStep::Fence { node, up_to } => self.fence(node, up_to),
                 MaintenanceStep::FireWills { limit } => self.fire_wills(limit),
                 MaintenanceStep::Forget { keep_ms, limit } => {
+                    // Delete up to `limit` records of offline clients whose retention period, `keep_ms`, has passed.
                     let now = self.timeline.time;
-                    for client_id in self.forgetting.next_expired(&self.records, now, keep_ms, limit, keeps) {
+                    for client_id in self.forgetting.next_expired(&self.records, now, keep_ms, limit, must_keep) {
                         self.records.remove(client_id.as_str());
                         self.takeover_wills.reissued.remove(&client_id);
                     }
@@ -64,9 +68,9 @@ impl PartitionState {
         let mut number = first;
         let mut outcomes = Vec::with_capacity(operations.len());
         for operation in operations {
-            let last = self.last_applied_number(owner);
-            let expected = OperationNumber(last.0.saturating_add(1));
-            let outcome = if number <= last {
+            let last_applied = self.last_applied_number(owner);
+            let expected = OperationNumber(last_applied.0.saturating_add(1));
+            let outcome = if number <= last_applied {
                 self.outcome_of_retry(owner, number, operation)
             } else if number == expected {
                 self.numbers.insert(owner, number);
@@ -130,7 +134,7 @@ impl PartitionState {
     /// Changes the session expiry of the claim with this epoch, unless its session has already ended.
     fn change_session_expiry(&mut self, client_id: &ClientId, epoch: Epoch, session_expiry_s: u32) -> Outcome {
         let now = self.timeline.time;
-        let (records, mut endings) = self.split_for_disconnect();
+        let (records, mut disconnect_context) = self.split_for_disconnect();
         let Some(record) = records.get_mut(client_id.as_str()) else { return Outcome::NotCurrent };
 
         let has_session = record.online() || record.has_offline_session(now);
@@ -139,7 +143,7 @@ impl PartitionState {
         }
 
         record.change_session_expiry(session_expiry_s);
-        endings.apply_expiry_change(client_id, record);
+        disconnect_context.apply_expiry_change(client_id, record);
         Outcome::Changed
     }
 
@@ -147,6 +151,7 @@ impl PartitionState {
     fn outcome_of_retry(&mut self, owner: Owner, number: OperationNumber, operation: Operation) -> Outcome {
         match operation {
             Operation::ChangeWatches(_) => Outcome::Changed,
+            // The first attempt's outcome is not stored, and these operations are not applied again.
             Operation::Release { .. }
             | Operation::Kick { .. }
             | Operation::ReportWill(_)
@@ -161,6 +166,7 @@ impl PartitionState {
                     |record: &Record| record.epoch == epoch && record.session_expiry_s() == session_expiry_s;
                 changed_if(self.record(client_id.as_str()).is_some_and(is_in_effect))
             }
+            // All remaining operations are variants of a claim.
             claim => match Claim::decode(claim) {
                 Some(claim) => self.outcome_of_retried_claim(owner, number, &claim),
                 None => Outcome::NotCurrent,
@@ -175,10 +181,10 @@ impl PartitionState {
         reason: DisconnectReason,
         is_target: impl FnOnce(&Record) -> bool,
     ) -> Outcome {
-        let (records, mut endings) = self.split_for_disconnect();
+        let (records, mut disconnect_context) = self.split_for_disconnect();
         match records.get_mut(client_id.as_str()) {
             Some(record) if record.online() && is_target(record) => {
-                endings.end_claim(client_id, record, reason, Successor::None);
+                disconnect_context.end_claim(client_id, record, reason, Successor::None);
                 Outcome::Ended { owner: record.owner, epoch: record.epoch }
             }
             _ => Outcome::NotCurrent,
@@ -199,10 +205,15 @@ impl PartitionState {
         self.watches.by_watcher.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
         self.takeover_wills.fence(|owner| owner.node == node && owner.incarnation <= up_to);
 
-        let (records, mut endings) = self.split_for_disconnect();
+        let (records, mut disconnect_context) = self.split_for_disconnect();
         records.for_each_mut(|client_id, record| {
             if record.online() && record.owner.node == node && record.owner.incarnation <= up_to {
-                endings.end_claim(client_id, record, DisconnectReason::NodeLost, Successor::NoneAfterNodeLoss);
+                disconnect_context.end_claim(
+                    client_id,
+                    record,
+                    DisconnectReason::NodeLost,
+                    Successor::NoneAfterNodeLoss,
+                );
             }
         });
     }
@@ -210,8 +221,9 @@ impl PartitionState {
     /// Moves up to `limit` due wills to the feed, earliest first.
     fn fire_wills(&mut self, limit: u32) {
         for _ in 0..limit {
-            // A node may fail before it has published the will of a connection that it took over. That will is reissued
-            // first, because it is older than the will of the connection that was lost with the node.
+            // A node that takes over a connection publishes that connection's will. If the node fails before it has
+            // done so, the will is reissued in the feed. Reissued wills go first, because they are older than the wills
+            // of the connections that were lost with the node.
             if self.takeover_wills.reissue_next(&mut self.timeline, |id| self.records.get(id).is_some()) {
                 continue;
             }
@@ -224,7 +236,7 @@ impl PartitionState {
 
     /// Borrows the records separately from the other state that a disconnect updates.
     pub(crate) fn split_for_disconnect(&mut self) -> (&mut Records, DisconnectContext<'_>) {
-        let endings = DisconnectContext {
+        let disconnect_context = DisconnectContext {
             timeline: &mut self.timeline,
             wills: &mut self.wills,
             expiry_scan: &mut self.forgetting,
@@ -232,7 +244,7 @@ impl PartitionState {
             revoked_claims: &mut self.ended_by_others,
         };
 
-        (&mut self.records, endings)
+        (&mut self.records, disconnect_context)
     }
 }
 

@@ -52,17 +52,21 @@ impl PartitionState {
     /// Makes the client's record resume the session for as long as its inbox exists. A backup reads the inboxes after
     /// the partitions, so the record can be missing or outdated.
     pub(crate) fn adopt_inbox(&mut self, inbox: RestoredInbox) {
+        // Derive the time of the disconnect from how much of the session expiry has elapsed.
         let offline_ms = (u64::from(inbox.expiry_s) * 1000).saturating_sub(inbox.expires_in_ms);
         let never_expires = inbox.expiry_s == SESSION_NEVER_EXPIRES_S;
-        let left_at = ClusterTime(self.time().0.saturating_sub(if never_expires { 0 } else { offline_ms }));
-        let known = self.records.get(inbox.client_id.as_str()).cloned();
-        if known.as_ref().is_some_and(|known| known.online() || known.epoch > inbox.epoch) {
+        let disconnected_at = ClusterTime(self.time().0.saturating_sub(if never_expires { 0 } else { offline_ms }));
+
+        // A record that is online or newer than the inbox stays as it is.
+        let existing = self.records.get(inbox.client_id.as_str()).cloned();
+        if existing.as_ref().is_some_and(|existing| existing.online() || existing.epoch > inbox.epoch) {
             return;
         }
 
-        let will = known.as_ref().and_then(|known| self.wills.take(known.will_due()?, known.epoch));
-        let known = known.filter(|known| known.username() == inbox.username);
-        let mut record = known.unwrap_or_else(|| inbox.new_record(left_at));
+        // Wills are scheduled by epoch, so the will is taken out here and scheduled again under the inbox's epoch.
+        let will = existing.as_ref().and_then(|existing| self.wills.take(existing.will_due()?, existing.epoch));
+        let existing = existing.filter(|existing| existing.username() == inbox.username);
+        let mut record = existing.unwrap_or_else(|| inbox.new_record(disconnected_at));
         record.epoch = inbox.epoch;
 
         if record.session_expiry_s() != inbox.expiry_s {
@@ -72,8 +76,8 @@ impl PartitionState {
         if let Presence::Offline { at, .. } = &mut record.presence
             && !never_expires
         {
-            if left_at.since(*at) > EXPIRY_TOLERANCE_MS {
-                *at = left_at;
+            if disconnected_at.since(*at) > EXPIRY_TOLERANCE_MS {
+                *at = disconnected_at;
             }
             self.forgetting.record_offline(*at);
         }
@@ -97,11 +101,11 @@ impl PartitionState {
 
         let PartitionState { last_epoch, records, mut wills, takeover_wills, .. } = self;
         let clients = records.into_entries().map(move |(client_id, mut record)| {
-            let waiting = record.will_due().and_then(|due| wills.take(due, record.epoch));
+            let scheduled = record.will_due().and_then(|due| wills.take(due, record.epoch));
 
             // A record has one scheduled will, so the client's latest will stands for the earlier ones.
             let unconfirmed = takeover_wills.kept_of(&client_id).next_back().map(|(_, kept)| kept.will.clone());
-            let will = waiting.map(|waiting| waiting.will).or(unconfirmed);
+            let will = scheduled.map(|scheduled| scheduled.will).or(unconfirmed);
             record.session = Epoch(0);
 
             if let Presence::Offline { at, will_due, .. } = &mut record.presence {
@@ -124,8 +128,8 @@ impl PartitionState {
     /// Inserts the clients and advances the epoch counter past `last_epoch`. Appends nothing to the feed, because no
     /// client connects or disconnects. Skips online records, which a valid backup does not contain.
     pub fn restore(&mut self, last_epoch: Epoch, clients: Vec<RestoredClient>) {
-        let ahead = Epoch(last_epoch.0.saturating_add(RESTORED_EPOCHS_SKIPPED));
-        self.last_epoch = self.last_epoch.max(ahead);
+        let epoch_after_skip = Epoch(last_epoch.0.saturating_add(RESTORED_EPOCHS_SKIPPED));
+        self.last_epoch = self.last_epoch.max(epoch_after_skip);
 
         for RestoredClient { client_id, mut record, will } in clients {
             let epoch = record.epoch;
@@ -133,7 +137,7 @@ impl PartitionState {
             let Presence::Offline { at, will_due, .. } = &mut record.presence else { continue };
             let at = *at;
 
-            if let Some(due) = self.records.get(client_id.as_str()).and_then(|before| before.will_due()) {
+            if let Some(due) = self.records.get(client_id.as_str()).and_then(|existing| existing.will_due()) {
                 let _ = self.wills.take(due, epoch);
             }
 

@@ -43,27 +43,31 @@ pub(crate) fn check(connect: Connect, limits: &Limits, seed: u128) -> Result<Con
     })
 }
 
-/// Returns the limit that the CONNECT exceeds, if any.
+/// Returns the limit that the CONNECT's client id or will exceeds, if any.
 pub(crate) fn exceeded_limit(connect: &Connect, limits: &Limits) -> Option<ClientLimit> {
     if connect.client_id.len() > limits.client_id_bytes_max {
         return Some(ClientLimit::ClientIdBytes);
     }
-    let message = &connect.will.as_ref()?.message;
-    limits
-        .exceeded_topic_limit(&message.topic)
-        .or_else(|| (!limits.payload_fits(&message.payload)).then_some(ClientLimit::PayloadBytes))
+
+    let will_message = &connect.will.as_ref()?.message;
+    if let Some(limit) = limits.exceeded_topic_limit(&will_message.topic) {
+        return Some(limit);
+    }
+
+    if limits.payload_fits(&will_message.payload) { None } else { Some(ClientLimit::PayloadBytes) }
 }
 
 /// MQTT 5 lets the server override the keep-alive (MQTT-3.1.2-21). MQTT 3 clients keep their own value, because they
 /// cannot be notified and would time out.
 fn effective_keep_alive(protocol: Protocol, requested_s: u16, limits: &Limits) -> u16 {
-    let max = limits.keep_alive_max_s;
-    if protocol != Protocol::V5 || max == 0 {
+    // A limit of 0 means no limit. A requested value of 0 disables the keep-alive, which exceeds every limit.
+    let max_s = limits.keep_alive_max_s;
+    if protocol != Protocol::V5 || max_s == 0 {
         requested_s
     } else if requested_s == 0 {
-        max
+        max_s
     } else {
-        requested_s.min(max)
+        requested_s.min(max_s)
     }
 }
 

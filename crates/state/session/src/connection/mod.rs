@@ -42,6 +42,7 @@ enum State {
     },
     /// Enhanced authentication is in progress.
     Authenticating,
+    /// The broker is authenticating the client and claiming its id. Holds the CONNACK to send if that succeeds.
     Claiming(Box<ConnAck>),
     Open,
     Ended,
@@ -74,8 +75,8 @@ impl Connection {
             State::AwaitingConnect { deadline } => *deadline,
             State::Authenticating => self.authentication_deadline(),
             State::Open => match (self.keep_alive.deadline(), self.authentication_deadline()) {
-                (Some(first), Some(second)) => Some(first.min(second)),
-                (first, second) => first.or(second),
+                (Some(keep_alive), Some(authentication)) => Some(keep_alive.min(authentication)),
+                (keep_alive, authentication) => keep_alive.or(authentication),
             },
             State::Claiming(_) | State::Ended => None,
         }
@@ -92,11 +93,11 @@ impl Connection {
     }
 
     /// Postpones the deadlines by the time for which the connection was frozen, because its node was paused.
-    pub fn postpone_deadlines(&mut self, ms: u64) {
-        self.keep_alive.postpone(ms);
+    pub fn postpone_deadlines(&mut self, paused_ms: u64) {
+        self.keep_alive.postpone(paused_ms);
 
         if let Some(authentication) = &mut self.authentication {
-            authentication.postpone_deadline(ms);
+            authentication.postpone_deadline(paused_ms);
         }
     }
 
@@ -116,7 +117,7 @@ impl Connection {
     }
 
     fn authentication_deadline(&self) -> Option<BootTime> {
-        self.authentication.as_ref().and_then(|known| known.deadline())
+        self.authentication.as_ref().and_then(|authentication| authentication.deadline())
     }
 
     /// Returns the protocol version, or `None` before CONNECT.
@@ -162,8 +163,8 @@ impl Connection {
             Event::Undecodable(fault) => self.handle_decode_fault(fault),
             Event::ConnectionLost => self.end(DisconnectCause::ConnectionLost),
             Event::Tick => self.tick(now),
-            Event::TickDuringPacket(last_bytes) => {
-                self.keep_alive.record_activity(last_bytes);
+            Event::TickDuringPacket(last_bytes_at) => {
+                self.keep_alive.record_activity(last_bytes_at);
                 self.tick(now)
             }
             Event::ResponseTooLarge => self.end(DisconnectCause::ResponseTooLarge),
@@ -198,9 +199,9 @@ impl Connection {
     }
 
     pub(crate) fn end(&mut self, cause: DisconnectCause) -> Effects {
-        let ending = disconnect_plan(cause, self.phase(), self.protocol);
+        let plan = disconnect_plan(cause, self.phase(), self.protocol);
         self.state = State::Ended;
-        Effects::from_buf([Effect::End(ending)])
+        Effects::from_buf([Effect::End(plan)])
     }
 
     #[must_use]
@@ -225,11 +226,9 @@ impl Connection {
 
     fn handle_decode_fault(&mut self, fault: DecodeFault) -> Effects {
         let exceeded_limit = matches!(fault, DecodeFault::TooLarge(_)).then_some(ClientLimit::PacketBytes);
-        exceeded_limit
-            .map(Effect::LimitReached)
-            .into_iter()
-            .chain(self.end(DisconnectCause::Undecodable(fault)))
-            .collect()
+        let limit_effect = exceeded_limit.map(Effect::LimitReached);
+        let end_effects = self.end(DisconnectCause::Undecodable(fault));
+        limit_effect.into_iter().chain(end_effects).collect()
     }
 
     fn tick(&mut self, now: BootTime) -> Effects {
@@ -273,8 +272,8 @@ impl Connection {
 
     fn connect(&mut self, mut connect: Connect) -> Effects {
         self.protocol = Some(connect.protocol);
-        let method = connect.authentication_method.take();
-        let data = std::mem::take(&mut connect.authentication_data);
+        let auth_method = connect.authentication_method.take();
+        let auth_data = std::mem::take(&mut connect.authentication_data);
         let requested_keep_alive_s = connect.keep_alive_s;
         let requested_expiry_s = connect.session_expiry_s;
 
@@ -300,15 +299,18 @@ impl Connection {
         self.keep_alive = KeepAlive::new(request.keep_alive_s, BootTime::default());
         let connack = Box::new(self.connack(&request, requested_keep_alive_s, requested_expiry_s));
         let request = Box::new(request);
-        effects.extend(match method {
+
+        // With an authentication method, an exchange of AUTH packets precedes the claim.
+        let next_step = match auth_method {
             None => self.claim(request, connack),
-            Some(method) => {
-                let authentication = Authentication::new(method, data, &request);
+            Some(auth_method) => {
+                let authentication = Authentication::new(auth_method, auth_data, &request);
                 let deadline = self.next_deadline();
                 self.state = State::Authenticating;
                 self.authenticate(authentication, request, connack, deadline)
             }
-        });
+        };
+        effects.extend(next_step);
         effects
     }
 
@@ -332,6 +334,7 @@ impl Connection {
         }
     }
 
+    /// Opens the connection and sends the prepared CONNACK. Has no effect unless a claim was in flight.
     fn handle_admitted(&mut self, session_present: bool, now: BootTime) -> Effects {
         match std::mem::replace(&mut self.state, State::Open) {
             State::Claiming(mut connack) => {
@@ -339,8 +342,8 @@ impl Connection {
                 self.keep_alive.record_activity(now);
                 send(Outgoing::ConnAck(connack))
             }
-            other => {
-                self.state = other;
+            previous_state => {
+                self.state = previous_state;
                 Effects::new()
             }
         }
@@ -352,11 +355,8 @@ impl Connection {
             Packet::Subscribe(subscribe) => self.subscribe(subscribe),
             Packet::Unsubscribe { packet_id, filters, user } => self.unsubscribe(packet_id, filters, user),
             Packet::PingReq => {
-                if session.is_some_and(Session::defer_ping) {
-                    Effects::new()
-                } else {
-                    send(Outgoing::PingResp)
-                }
+                let is_response_deferred = session.is_some_and(Session::defer_ping);
+                if is_response_deferred { Effects::new() } else { send(Outgoing::PingResp) }
             }
             Packet::Disconnect { reason, session_expiry_s } => self.disconnect(reason, session_expiry_s, session),
             Packet::PubAck(_)
@@ -372,23 +372,25 @@ impl Connection {
     }
 
     fn handle_ack(&mut self, packet: Packet, session: &mut Session) -> Effects {
-        let (acknowledged, unknown) = match packet {
-            Packet::PubAck(packet_id) => (session.puback(packet_id, false), None),
-            Packet::PubAckError(packet_id) => (session.puback(packet_id, true), None),
+        let (ack_result, response_if_unknown) = match packet {
+            Packet::PubAck(packet_id) | Packet::PubAckError(packet_id) => {
+                let is_refused = matches!(packet, Packet::PubAckError(_));
+                (session.puback(packet_id, is_refused), None)
+            }
             Packet::PubComp(packet_id) => (session.pubcomp(packet_id), None),
             Packet::PubRec { packet_id, refused } => {
                 // Respond to a PUBREC for an unknown packet id with PUBREL, so that the client can discard its state. A
                 // PUBREC with an error code needs no response, because it ends the QoS 2 handshake.
-                let forget = Outgoing::PubRel(packet_id, ReasonCode::PacketIdentifierNotFound);
-                (session.pubrec(packet_id, refused), (!refused).then_some(forget))
+                let pubrel = Outgoing::PubRel(packet_id, ReasonCode::PacketIdentifierNotFound);
+                (session.pubrec(packet_id, refused), (!refused).then_some(pubrel))
             }
             Packet::PubRel(packet_id) => (AckResult::Done(session.pubrel(packet_id)), None),
             _ => return Effects::new(),
         };
 
-        match acknowledged {
-            AckResult::Done(result) => result.map(send).unwrap_or_default(),
-            AckResult::Unknown => unknown.map(send).unwrap_or_default(),
+        match ack_result {
+            AckResult::Done(response) => response.map(send).unwrap_or_default(),
+            AckResult::Unknown => response_if_unknown.map(send).unwrap_or_default(),
             AckResult::UnexpectedType => self.end_with_fault(Fault::ProtocolError),
         }
     }
@@ -422,8 +424,8 @@ impl Connection {
             // A filter that exceeds a limit is refused on its own, without closing the connection.
             let exceeded_limit = self.limits.exceeded_topic_limit(&requested.filter);
             effects.extend(exceeded_limit.map(Effect::LimitReached));
-            let refused = exceeded_limit.map(|_| ReasonCode::TopicFilterInvalid);
-            filters.push((requested, refused));
+            let refusal_code = exceeded_limit.map(|_| ReasonCode::TopicFilterInvalid);
+            filters.push((requested, refusal_code));
         }
 
         let Subscribe { packet_id, subscription_id, user, .. } = subscribe;
@@ -476,6 +478,7 @@ fn handle_subscribed(
     filters: Vec<RequestedSubscription>,
     results: Vec<SubscribeResult>,
 ) -> Effects {
+    // Keep only the filters for which retained messages must be sent.
     let filters: Vec<_> = filters
         .into_iter()
         .zip(&results)

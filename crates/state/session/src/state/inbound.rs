@@ -69,15 +69,19 @@ pub(crate) enum InboundDecision {
 }
 
 impl Inbound {
+    /// Records a QoS 1 or 2 PUBLISH from the client, and returns how to handle it.
     pub(crate) fn receive_publish(
         &mut self,
         packet_id: NonZeroU16,
         publish: &InboundPublish,
-        max: usize,
+        receive_maximum: usize,
     ) -> InboundDecision {
-        let is_full = self.waiting.len() + usize::from(self.reused) >= max.saturating_add(self.carried_over);
+        let in_flight = self.waiting.len() + usize::from(self.reused);
+        let is_full = in_flight >= receive_maximum.saturating_add(self.carried_over);
+
         match self.waiting.get_mut(&packet_id) {
-            // Some firmware always uses one identifier. Without the DUP flag, this is no retransmission.
+            // Some devices use the same identifier for every QoS 1 message. Without the DUP flag, this PUBLISH is a new
+            // message and not a retransmission.
             Some(Stage::Dispatching { exactly_once: false, reuses, .. }) if !publish.exactly_once && !publish.dup => {
                 if is_full || self.reused == u16::MAX {
                     return InboundDecision::TooManyInFlight;
@@ -91,6 +95,8 @@ impl Inbound {
                 InboundDecision::Pending
             }
             Some(Stage::Received { .. }) if publish.dup => InboundDecision::Duplicate,
+            // The client has resent a received QoS 2 message without the DUP flag. This is tolerated, unless the
+            // previous such PUBLISH had the same size, which suggests that the client resends it in a loop.
             Some(Stage::Received { resent_bytes }) => match resent_bytes.replace(publish.bytes) {
                 Some(bytes) if bytes == publish.bytes => InboundDecision::TooManyDuplicates,
                 _ => InboundDecision::Duplicate,
@@ -113,15 +119,16 @@ impl Inbound {
         }
     }
 
-    /// Records that a message from the client has been routed to its subscribers. `keep` is true for an accepted QoS 2
-    /// message, whose packet identifier stays in use until PUBREL.
-    pub(crate) fn finish_dispatch(&mut self, packet_id: NonZeroU16, keep: bool) {
-        if keep {
+    /// Records that a message from the client has been routed to its subscribers. `awaits_pubrel` is true for an
+    /// accepted QoS 2 message, whose packet identifier stays in use until PUBREL.
+    pub(crate) fn finish_dispatch(&mut self, packet_id: NonZeroU16, awaits_pubrel: bool) {
+        if awaits_pubrel {
             self.waiting.insert(packet_id, RECEIVED);
         } else if self.reused > 0
             && let Some(Stage::Dispatching { reuses, .. }) = self.waiting.get_mut(&packet_id)
             && *reuses > 0
         {
+            // Other QoS 1 messages with this identifier are still being dispatched, so the entry stays.
             *reuses -= 1;
             self.reused -= 1;
         } else {
@@ -145,11 +152,11 @@ impl Inbound {
 
     /// Handles PUBREL by freeing the identifier. Returns false if no PUBREL was expected.
     pub(crate) fn release(&mut self, packet_id: NonZeroU16) -> bool {
-        let awaited = matches!(self.waiting.get(&packet_id), Some(Stage::Received { .. }));
-        if awaited {
+        let was_awaited = matches!(self.waiting.get(&packet_id), Some(Stage::Received { .. }));
+        if was_awaited {
             self.waiting.remove(&packet_id);
         }
-        awaited
+        was_awaited
     }
 
     /// Handles the end of the connection. Drops QoS 1 state, because resent messages count as new, and retains QoS 2

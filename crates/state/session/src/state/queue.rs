@@ -60,12 +60,12 @@ impl Queue {
     /// Queues a message. A QoS 1 or 2 message evicts QoS 0 messages if necessary.
     pub fn offer(&mut self, delivery: Delivery, limits: QueueLimits) -> OfferResult {
         let bytes = delivery.bytes();
-        let mut dropped = 0;
+        let mut evicted = 0;
         while !self.has_capacity(bytes, limits) {
             if delivery.qos == QoS::AtMostOnce || self.qos_0_count == 0 {
                 return OfferResult::Full;
             }
-            dropped += self.evict_qos_0();
+            evicted += self.evict_qos_0();
         }
 
         self.bytes += bytes;
@@ -74,25 +74,29 @@ impl Queue {
             self.qos_0_bytes += bytes;
         }
 
-        self.no_expiry_before = delivery.expires_at.map_or(self.no_expiry_before, |at| at.min(self.no_expiry_before));
+        if let Some(expires_at) = delivery.expires_at {
+            self.no_expiry_before = self.no_expiry_before.min(expires_at);
+        }
+
         self.waiting.push_back(delivery);
-        if dropped == 0 { OfferResult::Queued } else { OfferResult::QueuedWithEvictions(dropped) }
+        if evicted == 0 { OfferResult::Queued } else { OfferResult::QueuedWithEvictions(evicted) }
     }
 
     /// Evicts the oldest messages to make space for `delivery`, and returns how many were evicted.
     pub(crate) fn drop_oldest_for(&mut self, delivery: &Delivery, limits: QueueLimits) -> usize {
-        let mut dropped = 0;
+        let mut evicted = 0;
         while !self.has_capacity(delivery.bytes(), limits) {
             if self.qos_0_count > 0 {
-                dropped += self.evict_qos_0();
+                evicted += self.evict_qos_0();
             } else if delivery.qos != QoS::AtMostOnce && self.pop().is_some() {
-                dropped += 1;
+                // No QoS 0 message was left, so `pop` has evicted the oldest QoS 1 or 2 message.
+                evicted += 1;
             } else {
                 break;
             }
         }
 
-        dropped
+        evicted
     }
 
     /// Returns true if the queue may have no space for another message. It is a cheap estimate that errs toward true,
@@ -107,7 +111,8 @@ impl Queue {
         self.waiting.len() < limits.messages && (self.waiting.is_empty() || self.bytes + bytes <= limits.bytes)
     }
 
-    /// Evicts the oldest QoS 0 messages, of which there must be one, and returns their number.
+    /// Evicts the oldest QoS 0 message, or a batch of them from a long queue, and returns how many were evicted. The
+    /// queue must contain a QoS 0 message.
     fn evict_qos_0(&mut self) -> usize {
         let is_qos_0 = |delivery: &Delivery| delivery.qos == QoS::AtMostOnce;
         if self.waiting.front().is_some_and(is_qos_0) {
@@ -115,15 +120,17 @@ impl Queue {
             return 1;
         }
 
-        // A search from the end skips the QoS 1 and 2 messages that earlier evictions have left at the head.
+        // Find the oldest QoS 0 message by counting from the back. Earlier evictions have left only QoS 1 and 2
+        // messages at the front, which a search from there would scan each time.
         let mut newest_first = self.waiting.iter().enumerate().rev().filter(|(_, delivery)| is_qos_0(delivery));
-        let first = newest_first.nth(self.qos_0_count - 1).map_or(0, |(position, _)| position);
+        let oldest_qos_0_index = newest_first.nth(self.qos_0_count - 1).map_or(0, |(position, _)| position);
         let length = self.waiting.len();
-        let max = if length > SHORT_QUEUE_MAX { length / EVICTION_BATCH_DIVISOR } else { 1 };
+        let evictions_max = if length > SHORT_QUEUE_MAX { length / EVICTION_BATCH_DIVISOR } else { 1 };
 
+        // Split off the messages from that one on, and put back those that are not evicted.
         let mut evicted = 0;
-        for delivery in self.waiting.split_off(first) {
-            if evicted < max && is_qos_0(&delivery) {
+        for delivery in self.waiting.split_off(oldest_qos_0_index) {
+            if evicted < evictions_max && is_qos_0(&delivery) {
                 self.bytes -= delivery.bytes();
                 self.qos_0_bytes -= delivery.bytes();
                 evicted += 1;
@@ -150,6 +157,7 @@ impl Queue {
             self.qos_0_bytes -= bytes;
         }
 
+        // Release the memory that a burst has left unused.
         let capacity = self.waiting.capacity();
         if self.waiting.is_empty() && capacity > IDLE_CAPACITY {
             self.waiting = VecDeque::new();
@@ -175,11 +183,12 @@ impl Queue {
 
     /// Drops expired messages and returns their number. A long queue drops only those at its head.
     pub(crate) fn drop_expired(&mut self, now: BootTime) -> usize {
-        let before = self.waiting.len();
+        let length_before = self.waiting.len();
         while self.front().is_some_and(|oldest| oldest.has_expired(now)) {
             self.pop();
         }
 
+        // Scan a short queue for expired messages behind its head, and recompute the totals.
         if now >= self.no_expiry_before && self.waiting.len() <= SHORT_QUEUE_MAX {
             self.waiting.retain(|delivery| !delivery.has_expired(now));
             self.bytes = self.waiting.iter().map(Delivery::bytes).sum();
@@ -187,19 +196,22 @@ impl Queue {
             let expiries = self.waiting.iter().filter_map(|delivery| delivery.expires_at);
             self.no_expiry_before = expiries.min().unwrap_or(BootTime(u64::MAX));
 
-            let of_qos_0 = || self.waiting.iter().filter(|delivery| delivery.qos == QoS::AtMostOnce);
-            self.qos_0_count = of_qos_0().count();
-            self.qos_0_bytes = of_qos_0().map(Delivery::bytes).sum();
+            let qos_0_messages = || self.waiting.iter().filter(|delivery| delivery.qos == QoS::AtMostOnce);
+            self.qos_0_count = qos_0_messages().count();
+            self.qos_0_bytes = qos_0_messages().map(Delivery::bytes).sum();
         }
-        before - self.waiting.len()
+
+        length_before - self.waiting.len()
     }
 
     /// Returns the number and size of the queued messages. QoS 0 messages are excluded unless `includes_qos_0` is true,
     /// because QoS 1 and 2 messages can evict them.
     pub fn usage(&self, includes_qos_0: bool) -> QueueUsage {
-        let all = QueueUsage { messages: self.waiting.len(), bytes: self.bytes };
-        let (messages, bytes) = if includes_qos_0 { (0, 0) } else { (self.qos_0_count, self.qos_0_bytes) };
-        QueueUsage { messages: all.messages - messages, bytes: all.bytes - bytes }
+        if includes_qos_0 {
+            QueueUsage { messages: self.waiting.len(), bytes: self.bytes }
+        } else {
+            QueueUsage { messages: self.waiting.len() - self.qos_0_count, bytes: self.bytes - self.qos_0_bytes }
+        }
     }
 
     pub(crate) fn len(&self) -> usize {

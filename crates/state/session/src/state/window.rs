@@ -84,7 +84,8 @@ impl Window {
             Stage::Released => Outgoing::PubRel(packet_id, ReasonCode::Success),
             Stage::Published(delivery) if self.sent >= size.for_qos(delivery.qos) => return None,
             Stage::Published(delivery) => {
-                Outgoing::Publish(OutgoingPublish::new(delivery.clone(), Some(packet_id), true, now))
+                let dup = true;
+                Outgoing::Publish(OutgoingPublish::new(delivery.clone(), Some(packet_id), dup, now))
             }
         };
 
@@ -117,6 +118,8 @@ impl Window {
     fn free_sequence(&self) -> u64 {
         let mut sequence = self.next;
         let oldest = self.in_flight.front().map_or(sequence, |oldest| oldest.sequence);
+
+        // An identifier can be in use only if the sequence has wrapped around since the oldest in-flight message.
         if sequence.saturating_sub(oldest) >= PACKET_ID_COUNT {
             // `WINDOW_MAX` is far below `PACKET_ID_COUNT`, so a free identifier always exists.
             while self.in_flight.iter().any(|message| packet_id(message.sequence) == packet_id(sequence)) {
