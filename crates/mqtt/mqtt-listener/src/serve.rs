@@ -62,7 +62,8 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
     });
     let is_quic = connection.is_quic();
 
-    // A TCP socket returns its permit now. A QUIC handshake keeps it a little longer, in `evicted` below.
+    // The dispatch permit is held while a socket waits for a worker. A TCP socket returns it now. A QUIC handshake
+    // keeps it for up to `PERMIT_DURATION` more, in `until_evicted` below.
     let dispatch_permit = if is_quic {
         Some(dispatch_permit)
     } else {
@@ -72,7 +73,7 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
 
     // Run the handshakes of the transport, until the node closes, the timeout expires or the socket is evicted.
     let timeout = ConnectTimeout::new(shared.limits.connect_timeout_ms, accepted_at, shared.broker.lease.now());
-    let has_filters = matches!(connection, Accepted::Tcp(_, transport) if transport != Transport::Tcp);
+    let has_tls_or_websocket = matches!(connection, Accepted::Tcp(_, transport) if transport != Transport::Tcp);
     let layers: Pin<Box<dyn Future<Output = _>>> = match connection {
         Accepted::Tcp(tcp, transport) => {
             Box::pin(layers::open(tcp, peer, transport, &timeout, &shared, &handshakes, gate.clone()))
@@ -81,7 +82,7 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
     };
 
     let failure_of = |cause| ConnectFailure { cause, detail: String::new(), address: peer };
-    let evicted = async {
+    let until_evicted = async {
         if let Some(_permit) = dispatch_permit {
             tokio::time::sleep(PERMIT_DURATION).await;
         }
@@ -92,7 +93,7 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
         biased;
         () = closing.wait() => Err(failure_of(ConnectFailureCause::Closing)),
         result = timeout.run(layers) => result.unwrap_or_else(|| Err(failure_of(ConnectFailureCause::ConnectTimeout))),
-        () = evicted => Err(failure_of(ConnectFailureCause::Evicted)),
+        () = until_evicted => Err(failure_of(ConnectFailureCause::Evicted)),
     };
 
     socket.end_client_wait();
@@ -114,7 +115,7 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
     let wire = WireCodec::new(shared.limits.packet_bytes_max, shared.name_policy, shared.reason_strings)
         .with_traffic_counters(socket.traffic_counters());
     let engine = Engine::new(Dependencies {
-        transport: ClientStream { outbound: Outbound::new(io, wire, gate, has_filters, is_quic), closed },
+        transport: ClientStream { outbound: Outbound::new(io, wire, gate, has_tls_or_websocket, is_quic), closed },
         session: Connection::new(shared.limits, rand::random(), timeout.started_at()),
         socket,
         closing,

@@ -44,15 +44,17 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Response<Body>, Problem> {
     body::ignore(request).await?;
-    let max = worker.client_id_bytes_max;
-    let every = worker.heartbeat;
+    let client_id_bytes_max = worker.client_id_bytes_max;
+    let heartbeat = worker.heartbeat;
 
     // Invalid parameters are reported after authentication.
     let parameters = Parameters::parse(request.uri().query(), KNOWN_PARAMETERS, true);
     let kinds = parameters.and_then(|parameters| parse_kinds(&parameters)).unwrap_or_else(|_| DEFAULT_KINDS.to_vec());
-    let reader = StreamReader::for_data_plane(&worker.deps, request, &kinds, max, every)?;
+    let reader = StreamReader::for_data_plane(&worker.deps, request, &kinds, client_id_bytes_max, heartbeat)?;
     let account = reader.authorize().await?;
-    worker.event_stream(request, reader, account, true).await
+
+    let is_charged = true;
+    worker.event_stream(request, reader, account, is_charged).await
 }
 
 impl Worker {
@@ -90,7 +92,7 @@ impl Worker {
             InRuntime { runtime: &self.deps.runtime, future }.await?
         };
 
-        let following = StreamContext {
+        let context = StreamContext {
             feeds,
             tokens,
             filter,
@@ -104,7 +106,7 @@ impl Worker {
 
         let body = match *request.method() {
             Method::HEAD => Body::Buffered(Bytes::new()),
-            _ => Body::Events(Box::new(EventStream::new(following, self.deps.runtime.clone()))),
+            _ => Body::Events(Box::new(EventStream::new(context, self.deps.runtime.clone()))),
         };
         let mut response = Response::with_body(StatusCode::OK, body);
         prepare_for_streaming(&mut response, request);
@@ -155,17 +157,19 @@ async fn start_positions(
     feeds: &dyn PresenceFeeds,
     from: Option<Vec<FeedPosition>>,
 ) -> Result<Vec<FeedPosition>, Problem> {
-    let now: Vec<FeedPosition> = feeds.committed_positions().await.into_iter().collect::<Result<_, StatusError>>()?;
-    let Some(from) = from else { return Ok(now) };
-    if from.len() != now.len() {
+    let committed: Vec<FeedPosition> =
+        feeds.committed_positions().await.into_iter().collect::<Result<_, StatusError>>()?;
+    let Some(from) = from else { return Ok(committed) };
+    if from.len() != committed.len() {
         return Err(Problem::from(StatusError::NotReady));
     }
 
-    if from.iter().zip(&now).any(|(from, now)| from > now) {
+    if from.iter().zip(&committed).any(|(from, committed)| from > committed) {
         // A position beyond the end of the log cannot come from a resume token that this cluster issued.
         return Err(Problem::OTHER_HISTORY);
     }
 
+    // Read one entry without waiting, only to check that the token's positions are still retained.
     match feeds.next(&from, 1, Duration::ZERO).await {
         Ok(_) => Ok(from),
         Err(FeedError::Gone(_)) => Err(Problem::POSITION_GONE),

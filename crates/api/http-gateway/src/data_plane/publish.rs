@@ -43,9 +43,9 @@ struct PublishHead {
 }
 
 pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let announced = body::drain_on_error(check_publish_head(worker, request).await, request).await?;
+    let head = body::drain_on_error(check_publish_head(worker, request).await, request).await?;
     let (payload, _permit) = read_payload(&worker.write_limits, request).await?;
-    let PublishHead { publisher, topic, parameters } = announced;
+    let PublishHead { publisher, topic, parameters } = head;
     acting_client::check_client_id(&worker.deps, request, &publisher.account, &publisher.client_id).await?;
 
     let PublishParameters { qos, retain, properties, .. } = parameters;
@@ -53,22 +53,28 @@ pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Res
     validate_size(&message, worker.write_limits.publish)?;
     let message_id = publisher.message_id;
 
-    // A match shows that the subscriber of a device's topic is online.
-    let reports_match = !worker.visibility(&publisher.account, request).is_limited();
+    // The response says whether a subscription matched, which can reveal that a device is online. A caller that may
+    // see only some clients therefore does not get that header.
+    let may_report_match = !worker.visibility(&publisher.account, request).is_limited();
     let future = pin!(worker.deps.data_plane.clone().publish(publisher, message));
-    let taken = InRuntime { runtime: &worker.deps.runtime, future }.await?;
-    Ok(publish_response(message_id, reports_match.then_some(taken.matched)))
+    let outcome = InRuntime { runtime: &worker.deps.runtime, future }.await?;
+    Ok(publish_response(message_id, may_report_match.then_some(outcome.matched)))
 }
 
 /// Reads the body, and counts it toward the in-flight payloads until the permit is dropped.
 pub(super) async fn read_payload(limits: &WriteLimits, request: &mut Request) -> Result<(Vec<u8>, Permit), Problem> {
-    let max = limits.publish.payload_bytes_max;
-    let declared = body::declared_length(request.head().headers());
-    let weight = declared.map_or(max, |length| usize::try_from(length).unwrap_or(usize::MAX).min(max));
-    let permit =
-        limits.payload_permits.try_acquire_many(weight.max(MESSAGE_BYTES_MIN)).ok_or(Problem::TOO_MANY_PUBLISHES)?;
+    let bytes_max = limits.publish.payload_bytes_max;
+    let declared_bytes = body::declared_length(request.head().headers());
 
-    let payload = body::read(request, max, Problem::PAYLOAD_TOO_LARGE).await.inspect_err(|problem| {
+    // A body of unknown length reserves the maximum payload size.
+    let reserved_bytes =
+        declared_bytes.map_or(bytes_max, |length| usize::try_from(length).unwrap_or(usize::MAX).min(bytes_max));
+    let permit = limits
+        .payload_permits
+        .try_acquire_many(reserved_bytes.max(MESSAGE_BYTES_MIN))
+        .ok_or(Problem::TOO_MANY_PUBLISHES)?;
+
+    let payload = body::read(request, bytes_max, Problem::PAYLOAD_TOO_LARGE).await.inspect_err(|problem| {
         if *problem == Problem::PAYLOAD_TOO_LARGE {
             record_limit_hit("payload_bytes_max");
         }
@@ -97,8 +103,11 @@ pub(super) fn publisher(
     let client_id = match client_id {
         Some(client_id) => client_id,
         None => {
-            let own = certificate_client_id(request).and_then(|name| ClientId::new(name).ok());
-            own.map_or_else(|| ClientId::new(&default_client_id(request)), Ok).map_err(|_| BadClientId::TooLong)?
+            let from_certificate = certificate_client_id(request).and_then(|name| ClientId::new(name).ok());
+            match from_certificate {
+                Some(client_id) => client_id,
+                None => ClientId::new(&default_client_id(request)).map_err(|_| BadClientId::TooLong)?,
+            }
         }
     };
 
@@ -109,7 +118,8 @@ pub(super) fn publisher(
 /// Percent-decodes a topic exactly once and validates it. A `+` is not decoded to a space, so it is rejected as a
 /// wildcard.
 fn decode_topic(raw: &str, limits: PublishLimits) -> Result<String, Problem> {
-    let topic = percent_decoded(raw, false).map_err(|error| match error {
+    let plus_is_space = false;
+    let topic = percent_decoded(raw, plus_is_space).map_err(|error| match error {
         BadClientId::NotUtf8 => Problem::bad_topic("the topic is not valid UTF-8"),
         _ => {
             Problem::bad_topic("the topic has an invalid percent-escape: % must be followed by two hexadecimal digits")

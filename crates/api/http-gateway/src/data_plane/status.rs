@@ -41,6 +41,7 @@ pub(crate) async fn handle(
     let segment = status_segment(request.path()).unwrap_or_default();
     let client_id = decode_segment(segment, worker.client_id_bytes_max)?;
     let query = request.uri().query();
+    // The optional `client_id` parameter is the caller's own client id, which the policies may refer to.
     let connecting_as = query_client_id(query, worker.client_id_bytes_max)?;
     let long_poll = parse_long_poll(query)?;
     authorize(worker, &account, connecting_as.as_ref(), request)?;
@@ -49,7 +50,8 @@ pub(crate) async fn handle(
     let Some(LongPoll { online, timeout }) = long_poll else {
         charge(worker)?;
         if is_limited(&worker.deps, &account) {
-            // Boxed, so that the future of an unrestricted query stays small.
+            // This caller may see only some clients, so check that the queried client is one of them. The check is
+            // boxed, so that the future of an unrestricted query stays small.
             Box::pin(worker.visibility(&account, request).require(&client_id, None)).await?;
         }
 
@@ -84,8 +86,8 @@ fn authorize(
 ) -> Result<(), Problem> {
     let check = || worker.check_query_permission(account, connecting_as, request);
     match worker.batcher.admission() {
-        // The batch remembers a decision by user and address. That of a caller with a client id also depends on the id,
-        // and cannot be shared.
+        // The batch remembers a decision by user and address. If the caller has a client id of its own, the decision
+        // also depends on that id, so it cannot be shared.
         Some(mut batch) if connecting_as.is_none() && authentication::certificate_client_id(request).is_none() => {
             let version = worker.deps.admission.authentication_version();
             batch.authorize(account, authentication::source_address(request), version, check)

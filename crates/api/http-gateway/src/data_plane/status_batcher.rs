@@ -1,6 +1,8 @@
 //! Batches the status queries of one worker thread. A cross-thread wake-up and a round trip to the leaders cost more than
 //! the rest of a query. The worker therefore reads all requests that are ready, and then submits their queries together.
 //! The results return in batches too. No query waits for a timer or for a later request.
+//!
+//! Each query has a ticket: a number, unique within the worker, that matches the query with its result.
 
 use crate::data_plane::batch_admission::BatchAdmission;
 use actix_web::rt;
@@ -111,7 +113,8 @@ impl StatusBatcher {
 
     /// Returns the permission and quota state of the batch that is being collected, or `None` if it has no query yet.
     ///
-    /// Only a submission resets that state. Without a query, none is due, and the state could be kept indefinitely.
+    /// That state is reset only when the batch is submitted. An empty batch is never submitted, so a decision stored in
+    /// it could stay in use indefinitely.
     pub(crate) fn admission(&self) -> Option<RefMut<'_, BatchAdmission>> {
         if self.queries.unsubmitted.borrow().is_empty() {
             return None;
@@ -124,7 +127,7 @@ impl StatusBatcher {
         let queries = &*self.queries;
         let ticket = self.next_ticket.get();
         self.next_ticket.set(ticket + 1);
-        let _entry = PendingQueryGuard { queries, ticket };
+        let _remove_on_drop = PendingQueryGuard { queries, ticket };
 
         // The first query of a batch wakes the task that submits it. That task runs after the connections that are
         // ready now, so their queries join the batch.

@@ -20,7 +20,8 @@ pub enum BadClientId {
 
 /// Decodes a path segment into a client id. A `+` stays a `+`, because RFC 3986 gives it no special meaning.
 pub(crate) fn decode_segment(raw: &str, bytes_max: usize) -> Result<ClientId, BadClientId> {
-    parse_client_id(&percent_decoded(raw, false)?, bytes_max)
+    let plus_is_space = false;
+    parse_client_id(&percent_decoded(raw, plus_is_space)?, bytes_max)
 }
 
 /// Validates an already decoded client id.
@@ -46,16 +47,16 @@ pub fn percent_decoded(raw: &str, plus_is_space: bool) -> Result<Cow<'_, str>, B
 
 /// Percent-decodes once. Borrows the input if it contains nothing to decode.
 pub(crate) fn percent_decoded_bytes(raw: &str, plus_is_space: bool) -> Result<Cow<'_, [u8]>, BadClientId> {
-    let special = |byte: &u8| *byte == b'%' || (plus_is_space && *byte == b'+');
+    let needs_decoding = |byte: &u8| *byte == b'%' || (plus_is_space && *byte == b'+');
     let bytes = raw.as_bytes();
-    let Some(first) = bytes.iter().position(special) else {
+    let Some(first_encoded) = bytes.iter().position(needs_decoding) else {
         return Ok(Cow::Borrowed(bytes));
     };
 
     let mut decoded = Vec::with_capacity(bytes.len());
-    decoded.extend_from_slice(&bytes[..first]);
+    decoded.extend_from_slice(&bytes[..first_encoded]);
 
-    let mut rest = bytes[first..].iter();
+    let mut rest = bytes[first_encoded..].iter();
     while let Some(&byte) = rest.next() {
         decoded.push(match byte {
             b'%' => {

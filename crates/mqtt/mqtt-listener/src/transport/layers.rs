@@ -161,6 +161,8 @@ async fn queue_hello<'a>(
     gate.hello.set(TlsHello::Queued);
     let queued_at = Instant::now();
     let permit = handshakes.acquire().await;
+
+    // After a long wait the client may have given up and closed the socket. Do not spend a signature on it.
     if queued_at.elapsed() >= ABANDONED_WAIT_MIN && tcp.ready(Interest::READABLE).await.ok()?.is_read_closed() {
         return None;
     }
@@ -169,13 +171,14 @@ async fn queue_hello<'a>(
     // delay could stop all handshakes.
     gate.hello.set(TlsHello::Admitted);
 
-    // The wait has used part of the timeout. With only the rest, a slow client would be closed after the node has paid
-    // for the signature.
+    // The wait in the queue has used part of the connect timeout, so restart it. Otherwise a slow client could time out
+    // after the node has already computed the signature.
     timeout.restart(shared.broker.lease.now());
 
-    let backpressure = shared.broker.overload.connect_delay() / BACKPRESSURE_DIVISOR;
-    if backpressure > PERMIT_DURATION {
-        sleep(backpressure).await;
+    // While CONNECTs are queuing up, keep the permit longer, which slows down the handshakes that follow.
+    let backpressure_delay = shared.broker.overload.connect_delay() / BACKPRESSURE_DIVISOR;
+    if backpressure_delay > PERMIT_DURATION {
+        sleep(backpressure_delay).await;
     }
     Some(permit)
 }
@@ -183,9 +186,9 @@ async fn queue_hello<'a>(
 /// Keeps the permit only for the start of the handshake, because the rest waits for the client.
 async fn with_permit<T>(permit: Option<Permit<'_>>, handshake: impl Future<Output = T>) -> T {
     let mut handshake = std::pin::pin!(handshake);
-    let early = tokio::time::timeout(PERMIT_DURATION, &mut handshake).await;
+    let result_within_permit = tokio::time::timeout(PERMIT_DURATION, &mut handshake).await;
     drop(permit);
-    match early {
+    match result_within_permit {
         Ok(result) => result,
         Err(_) => handshake.await,
     }

@@ -74,11 +74,13 @@ fn read_version(cursor: &mut Cursor<'_>) -> Result<(Protocol, bool), DecodeFault
 
 fn flags_are_valid(flags: u8, protocol: Protocol) -> bool {
     let has_will = flags & WILL != 0;
-    let will_fits = has_will || flags & (WILL_QOS | WILL_RETAIN) == 0; // MQTT-3.1.2-11, -13
-    let qos_fits = flags & WILL_QOS != WILL_QOS; // MQTT-3.1.2-12
-    let password_fits = flags & PASSWORD == 0 || flags & USERNAME != 0 || protocol == Protocol::V5; // 3.1.1: 3.1.2-22
-    let reserved_fits = flags & RESERVED == 0 || protocol == Protocol::V31; // 3.1 does not use the bit
-    reserved_fits && will_fits && qos_fits && password_fits // MQTT-3.1.2-3
+    let is_will_valid = has_will || flags & (WILL_QOS | WILL_RETAIN) == 0; // MQTT-3.1.2-11, -13
+    let is_qos_valid = flags & WILL_QOS != WILL_QOS; // MQTT-3.1.2-12
+
+    // Before MQTT 5, a password requires a username (MQTT-3.1.2-22 in 3.1.1).
+    let is_password_valid = flags & PASSWORD == 0 || flags & USERNAME != 0 || protocol == Protocol::V5;
+    let is_reserved_valid = flags & RESERVED == 0 || protocol == Protocol::V31; // 3.1 does not use the bit
+    is_reserved_valid && is_will_valid && is_qos_valid && is_password_valid // MQTT-3.1.2-3
 }
 
 /// Validates the packet from the connect flags to its end.
@@ -124,27 +126,31 @@ fn check_fields(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePolicy) 
 /// clears the reserved flag.
 pub(crate) fn rewrite_as_311(original: &[u8], protocol: Protocol) -> Vec<u8> {
     let name = if protocol == Protocol::V31 { NAME_31 } else { NAME };
-    let rest = original.get(2 + name.len() + 1..).unwrap_or_default();
+
+    // Skip the name's two length bytes, the name and the protocol level.
+    let after_level = original.get(2 + name.len() + 1..).unwrap_or_default();
     let mut body = Vec::with_capacity(original.len() + 5);
     body.push(super::frame::CONNECT);
 
-    let mut len = 2 + NAME.len() + 1 + rest.len();
+    // Write the Remaining Length as a variable byte integer.
+    let mut remaining_length = 2 + NAME.len() + 1 + after_level.len();
     loop {
-        let low = u8::try_from(len & 0x7F).unwrap_or(0);
-        len >>= 7;
-        body.push(if len > 0 { low | 0x80 } else { low });
-        if len == 0 {
+        let low_bits = u8::try_from(remaining_length & 0x7F).unwrap_or(0);
+        remaining_length >>= 7;
+        body.push(if remaining_length > 0 { low_bits | 0x80 } else { low_bits });
+        if remaining_length == 0 {
             break;
         }
     }
 
+    // Write the name's length, the name "MQTT" and protocol level 4.
     body.extend_from_slice(&[0, 4]);
     body.extend_from_slice(NAME);
     body.push(4);
-    body.extend_from_slice(rest);
+    body.extend_from_slice(after_level);
 
-    let flags = body.len() - rest.len();
-    if let Some(flags) = body.get_mut(flags) {
+    let flags_offset = body.len() - after_level.len();
+    if let Some(flags) = body.get_mut(flags_offset) {
         *flags &= !RESERVED;
     }
 

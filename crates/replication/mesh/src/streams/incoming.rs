@@ -101,54 +101,66 @@ impl IncomingStreams {
     /// Fails if the payload is not a valid batch.
     pub fn handle_batch(&self, from: NodeId, payload: Bytes) -> Result<Bytes, String> {
         let batch = StreamBatch::decode(payload).map_err(|error| error.to_string())?;
-        let fresh = || Arc::new(Mutex::new(StreamCursor::new(self.initial_stream_id)));
-        let place = Arc::clone(self.peers.lock().entry(from).or_insert_with(fresh));
-        let mut place = place.lock();
-        if batch.stream != place.stream {
-            if batch.first != 1 || batch.after.is_some_and(|after| after != place.stream) {
-                return Ok(encode(&StreamAck { start_over: true, stream: place.stream, ..StreamAck::default() }));
+        let new_cursor = || Arc::new(Mutex::new(StreamCursor::new(self.initial_stream_id)));
+        let cursor = Arc::clone(self.peers.lock().entry(from).or_insert_with(new_cursor));
+        let mut cursor = cursor.lock();
+
+        // A new stream must start at its first item. If it names the stream that it replaces (`after`), that must be
+        // the current one.
+        if batch.stream != cursor.stream {
+            if batch.first != 1 || batch.after.is_some_and(|after| after != cursor.stream) {
+                return Ok(encode(&StreamAck { start_over: true, stream: cursor.stream, ..StreamAck::default() }));
             }
-            *place = StreamCursor::new(batch.stream);
+            *cursor = StreamCursor::new(batch.stream);
         }
 
-        place.responses = place.responses.split_off(&batch.settled);
+        // The sender has received the responses to all items before `settled`, so they can be discarded.
+        cursor.responses = cursor.responses.split_off(&batch.settled);
+
         let mut slow = Vec::new();
         let clock_us = micros(self.created_at.elapsed());
-        let in_flight = Duration::from_micros(batch.sent_by_us.map_or(0, |sent| clock_us.saturating_sub(sent)));
+        let in_flight =
+            Duration::from_micros(batch.sent_by_us.map_or(0, |sent_at_us| clock_us.saturating_sub(sent_at_us)));
 
+        // Pair each item with its sequence number and its time in the sender's queue, which is zero if not reported.
         let waited = batch.waited_ms.into_iter().map(|ms| Duration::from_millis(u64::from(ms)));
         let waited = waited.chain(iter::repeat(Duration::ZERO));
         let mut items = (batch.first..).zip(batch.items).zip(waited);
+
+        // The closure handles one item, and returns true to continue with the next.
         self.handler.handle_together(&mut || {
             let Some(((number, item), waited)) = items.next() else { return false };
-            if place.restart_requested || number > place.next || place.responses.len() >= STREAM_RESPONSES_MAX {
+
+            // Stop at a restart, at a gap, or at the limit of stored responses. The sender will send the rest again.
+            if cursor.restart_requested || number > cursor.next || cursor.responses.len() >= STREAM_RESPONSES_MAX {
                 return false;
             }
 
-            if number < place.next {
+            // Skip a duplicate.
+            if number < cursor.next {
                 return true;
             }
 
             match self.handler.handle_item(from, item, waited, in_flight) {
-                ItemOutcome::Accepted => place.next += 1,
+                ItemOutcome::Accepted => cursor.next += 1,
                 ItemOutcome::Throttled(wait) => {
                     let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
                     if wait_ms > 0 {
                         slow.push(SlowItem { number, wait_ms });
                     }
-                    place.next += 1;
+                    cursor.next += 1;
                 }
                 ItemOutcome::Response(answer) => {
-                    place.responses.insert(number, answer);
-                    place.next += 1;
+                    cursor.responses.insert(number, answer);
+                    cursor.next += 1;
                 }
-                ItemOutcome::Restart => place.restart_requested = true,
+                ItemOutcome::Restart => cursor.restart_requested = true,
             }
 
             true
         });
 
-        Ok(encode(&place.ack(slow, clock_us)))
+        Ok(encode(&cursor.ack(slow, clock_us)))
     }
 }
 

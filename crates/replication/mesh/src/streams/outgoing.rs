@@ -62,17 +62,17 @@ impl OutgoingStreams {
     /// Opens a stream to each new peer and closes the streams of removed peers. Their queued items fail as
     /// unacknowledged.
     pub fn set_peers(&self, peers: &BTreeSet<NodeId>) {
-        let mut open = self.peers.write();
-        open.retain(|peer, outgoing| {
-            let stays = peers.contains(peer);
-            if !stays {
+        let mut streams = self.peers.write();
+        streams.retain(|peer, outgoing| {
+            let is_still_peer = peers.contains(peer);
+            if !is_still_peer {
                 outgoing.close();
             }
-            stays
+            is_still_peer
         });
 
         for &peer in peers {
-            open.entry(peer).or_insert_with(|| {
+            streams.entry(peer).or_insert_with(|| {
                 let queue = Arc::new(StreamQueue::new());
                 let stop = CancellationToken::new();
                 let run = run(Arc::clone(&self.mesh), Arc::clone(&self.initializer), peer, Arc::clone(&queue));
@@ -100,13 +100,15 @@ impl OutgoingStreams {
 
     /// Queues an item for a peer, or fails immediately if the queue is full.
     pub fn try_send(&self, to: NodeId, item: Bytes) -> Result<PendingReceipt, EnqueueError> {
-        self.queue(to, &item)?.try_push(item, false)
+        let can_wait = false;
+        self.queue(to, &item)?.try_push(item, can_wait)
     }
 
     /// Like [`Self::try_send`], but the item waits for the batches in flight, unless a later item must be sent. A node
     /// that sends small items to every peer thus makes at most one call per peer and round trip.
     pub fn try_send_batched(&self, to: NodeId, item: Bytes) -> Result<PendingReceipt, EnqueueError> {
-        self.queue(to, &item)?.try_push(item, true)
+        let can_wait = true;
+        self.queue(to, &item)?.try_push(item, can_wait)
     }
 
     /// Queues an item without tracking its acknowledgement, or fails immediately if the queue is full.
@@ -150,35 +152,38 @@ impl Drop for OutgoingStreams {
 
 async fn run(
     mesh: Arc<dyn StreamTransport>,
-    opening: Arc<dyn StreamInitializer>,
+    initializer: Arc<dyn StreamInitializer>,
     peer: NodeId,
     queue: Arc<StreamQueue>,
 ) {
-    let mut ways = mesh.next_hops();
-    let start_over = || queue.restart(rand::random(), opening.initial_items(peer));
-    start_over();
+    let mut routes = mesh.next_hops();
+    let restart_stream = || queue.restart(rand::random(), initializer.initial_items(peer));
+    restart_stream();
 
-    let mut clock = PeerClock::default();
+    let mut peer_clock = PeerClock::default();
     loop {
-        let Ok(way) = ways.wait_for(|ways| ways.contains_key(&peer)).await.map(|ways| ways.get(&peer).copied()) else {
+        // Wait until there is a route to the peer. This fails only if the mesh has stopped.
+        let Ok(route) =
+            routes.wait_for(|routes| routes.contains_key(&peer)).await.map(|routes| routes.get(&peer).copied())
+        else {
             return;
         };
 
-        let changed = async { ways.wait_for(|ways| ways.get(&peer).copied() != way).await.is_ok() };
-        let halt = tokio::select! {
-            halt = send(&*mesh, peer, &queue, &mut clock) => halt,
+        let route_changed = async { routes.wait_for(|routes| routes.get(&peer).copied() != route).await.is_ok() };
+        let stop_reason = tokio::select! {
+            stop_reason = send(&*mesh, peer, &queue, &mut peer_clock) => stop_reason,
             // Calls in flight on the old route may never receive a response.
-            exists = changed => if exists { StopReason::Retransmit } else { return },
+            is_mesh_running = route_changed => if is_mesh_running { StopReason::Retransmit } else { return },
         };
 
-        match halt {
+        match stop_reason {
             StopReason::Restart => {
                 // Delay the restart. The receiver may be waiting for state that does not come from this stream, and it
                 // keeps requesting restarts until that state arrives.
                 tokio::time::sleep(STREAM_RETRY_DELAY).await;
-                start_over();
+                restart_stream();
                 // The receiver may be a new process.
-                clock = PeerClock::default();
+                peer_clock = PeerClock::default();
             }
             StopReason::Retransmit => {
                 tokio::time::sleep(STREAM_RETRY_DELAY).await;
@@ -189,27 +194,31 @@ async fn run(
 }
 
 /// Sends batches until a retransmission or a restart is needed.
-async fn send(mesh: &dyn StreamTransport, peer: NodeId, queue: &StreamQueue, clock: &mut PeerClock) -> StopReason {
+async fn send(mesh: &dyn StreamTransport, peer: NodeId, queue: &StreamQueue, peer_clock: &mut PeerClock) -> StopReason {
     let mut in_flight = FuturesOrdered::new();
     loop {
+        // While a batch is in flight, another is sent only for urgent items. `batch_end` is the sequence number that
+        // follows the batch's last item.
         while in_flight.len() < STREAM_BATCHES_IN_FLIGHT
             && (in_flight.is_empty() || queue.has_urgent_items())
-            && let Some((mut batch, behind)) = queue.next_batch()
+            && let Some((mut batch, batch_end)) = queue.next_batch()
         {
             let sent_at = Instant::now();
-            batch.sent_by_us = clock.upper_bound_us(sent_at);
+            // The latest time, in microseconds on the peer's clock, at which this batch can have been sent.
+            batch.sent_by_us = peer_clock.upper_bound_us(sent_at);
 
             let payload = Bytes::from(batch.encode_to_vec());
             match mesh.send_batch(peer, payload, STREAM_ACK_TIMEOUT) {
-                Ok(answer) => in_flight.push_back(async move { (behind, sent_at, answer.await) }),
+                Ok(response) => in_flight.push_back(async move { (batch_end, sent_at, response.await) }),
                 Err(_) => return StopReason::Retransmit,
             }
         }
 
-        let has_room = in_flight.len() < STREAM_BATCHES_IN_FLIGHT;
-        let (behind, sent_at, outcome) = tokio::select! {
-            Some(answered) = in_flight.next() => answered,
-            () = queue.item_queued.notified(), if has_room => continue,
+        // Wait for the response to the oldest batch, or for a new item to send.
+        let can_send_more = in_flight.len() < STREAM_BATCHES_IN_FLIGHT;
+        let (batch_end, sent_at, outcome) = tokio::select! {
+            Some(completed) = in_flight.next() => completed,
+            () = queue.item_queued.notified(), if can_send_more => continue,
         };
 
         let ack = match outcome.map(StreamAck::decode) {
@@ -218,7 +227,7 @@ async fn send(mesh: &dyn StreamTransport, peer: NodeId, queue: &StreamQueue, clo
         };
 
         if let Some(clock_us) = ack.clock_us {
-            clock.record(sent_at, clock_us, Instant::now());
+            peer_clock.record(sent_at, clock_us, Instant::now());
         }
 
         queue.acknowledge_before(ack.next, ack.answers, &ack.slow);
@@ -227,7 +236,8 @@ async fn send(mesh: &dyn StreamTransport, peer: NodeId, queue: &StreamQueue, clo
             return StopReason::Restart;
         }
 
-        if ack.next < behind {
+        // The receiver did not accept the whole batch.
+        if ack.next < batch_end {
             return StopReason::Retransmit;
         }
     }

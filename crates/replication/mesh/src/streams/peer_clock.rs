@@ -21,7 +21,8 @@ impl PeerClock {
         Some(clock_us.saturating_add(elapsed_us).saturating_add(elapsed_us / DRIFT_DIVISOR))
     }
 
-    /// Keeps the tighter bound, unless the reading disproves it, as after a pause of this node's clock.
+    /// Records the peer's clock reading from an acknowledgement. The reading replaces the stored bound if it gives a
+    /// tighter one, or if it exceeds what the stored bound allows, as it does after a pause of this node's clock.
     pub(super) fn record(&mut self, sent_at: Instant, clock_us: u64, acknowledged_at: Instant) {
         let bounds = self.upper_bound_us(sent_at).zip(self.upper_bound_us(acknowledged_at));
         if bounds.is_none_or(|(at_send, at_ack)| !(at_send..=at_ack).contains(&clock_us)) {

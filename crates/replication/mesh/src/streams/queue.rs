@@ -112,21 +112,21 @@ impl StreamQueue {
     /// Queues an item, waiting for capacity. This applies backpressure to the caller.
     pub(crate) async fn push(&self, bytes: Bytes) -> Result<PendingReceipt, EnqueueError> {
         let submitted_at = Instant::now();
-        let room = Arc::clone(&self.capacity)
+        let permit = Arc::clone(&self.capacity)
             .acquire_many_owned(cost_kib(&bytes))
             .await
             .map_err(|_| EnqueueError::NoStream)?;
 
-        let (taken, receiver) = oneshot::channel();
-        self.enqueue(Item { bytes, submitted_at, receipt: Some(taken), permit: Some(room), can_wait: false })?;
+        let (sender, receiver) = oneshot::channel();
+        self.enqueue(Item { bytes, submitted_at, receipt: Some(sender), permit: Some(permit), can_wait: false })?;
         Ok(PendingReceipt(receiver))
     }
 
     /// Queues an item, or fails immediately if the queue is full.
     pub(crate) fn try_push(&self, bytes: Bytes, can_wait: bool) -> Result<PendingReceipt, EnqueueError> {
-        let (taken, receiver) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let permit = Some(self.try_reserve(&bytes)?);
-        self.enqueue(Item { bytes, submitted_at: Instant::now(), receipt: Some(taken), permit, can_wait })?;
+        self.enqueue(Item { bytes, submitted_at: Instant::now(), receipt: Some(sender), permit, can_wait })?;
         Ok(PendingReceipt(receiver))
     }
 
@@ -155,18 +155,18 @@ impl StreamQueue {
 
     /// Starts a new stream with the given id. Puts the items that initialize the receiver at the front of the queue,
     /// and renumbers all items from 1.
-    pub(crate) fn restart(&self, stream: u64, opening: Vec<Bytes>) {
-        let mut waiting = self.state.lock();
-        waiting.stream = stream;
-        waiting.first = 1;
-        waiting.in_flight = 0;
+    pub(crate) fn restart(&self, stream: u64, initial_items: Vec<Bytes>) {
+        let mut state = self.state.lock();
+        state.stream = stream;
+        state.first = 1;
+        state.in_flight = 0;
 
-        while waiting.items.front().is_some_and(|item| item.permit.is_none()) {
-            waiting.items.pop_front(); // an unacknowledged initial item of the previous stream
+        while state.items.front().is_some_and(|item| item.permit.is_none()) {
+            state.items.pop_front(); // an unacknowledged initial item of the previous stream
         }
 
-        for bytes in opening.into_iter().rev() {
-            waiting.items.push_front(Item {
+        for bytes in initial_items.into_iter().rev() {
+            state.items.push_front(Item {
                 bytes,
                 submitted_at: Instant::now(),
                 receipt: None,
@@ -175,20 +175,22 @@ impl StreamQueue {
             });
         }
 
-        waiting.resent_below = waiting.first + waiting.items.len() as u64;
+        state.resent_below = state.first + state.items.len() as u64;
     }
 
     /// Marks all in-flight items for retransmission.
     pub(crate) fn rewind(&self) {
-        let mut waiting = self.state.lock();
-        waiting.in_flight = 0;
-        waiting.resent_below = waiting.first + waiting.items.len() as u64;
+        let mut state = self.state.lock();
+        state.in_flight = 0;
+        state.resent_below = state.first + state.items.len() as u64;
     }
 
     /// Returns the next batch of unsent items and the sequence number that follows its last item.
     pub(crate) fn next_batch(&self) -> Option<(StreamBatch, u64)> {
-        let mut waiting = self.state.lock();
-        let next = waiting.items.range(waiting.in_flight..).take(STREAM_BATCH_ITEMS_MAX);
+        let mut state = self.state.lock();
+        let unsent = state.items.range(state.in_flight..).take(STREAM_BATCH_ITEMS_MAX);
+
+        // Take items up to the size limit of a batch. The first item is taken whatever its size.
         let mut bytes = 0;
         let fits = |item: &&Item| {
             let is_first = bytes == 0;
@@ -196,27 +198,28 @@ impl StreamQueue {
             bytes <= STREAM_BATCH_BYTES || is_first
         };
 
-        let count = next.clone().take_while(fits).count();
+        let count = unsent.clone().take_while(fits).count();
         if count == 0 {
             return None;
         }
 
-        let next = next.take(count);
+        let unsent = unsent.take(count);
         let now = Instant::now();
-        let waited = |item: &Item| u32::try_from((now - item.submitted_at).as_millis()).unwrap_or(u32::MAX);
-        let reports_waits = next.clone().any(|item| !item.can_wait && waited(item) >= REPORTED_WAIT_MS_MIN);
-        let waited_ms = if reports_waits { next.clone().map(waited).collect() } else { Vec::new() };
+        let queued_ms = |item: &Item| u32::try_from((now - item.submitted_at).as_millis()).unwrap_or(u32::MAX);
+        let reports_waits = unsent.clone().any(|item| !item.can_wait && queued_ms(item) >= REPORTED_WAIT_MS_MIN);
+        let waited_ms = if reports_waits { unsent.clone().map(queued_ms).collect() } else { Vec::new() };
 
-        let items: Vec<Bytes> = next.map(|item| item.bytes.clone()).collect();
-        let first = waiting.first + waiting.in_flight as u64;
-        waiting.in_flight += items.len();
+        let items: Vec<Bytes> = unsent.map(|item| item.bytes.clone()).collect();
+        let first = state.first + state.in_flight as u64;
+        state.in_flight += items.len();
 
-        let behind = first + items.len() as u64;
-        let settled = waiting.first;
-        let after = Some(waiting.peer_stream);
+        let batch_end = first + items.len() as u64;
+        // All items before `settled` are acknowledged. `after` is the stream that this one replaces at the receiver.
+        let settled = state.first;
+        let after = Some(state.peer_stream);
         Some((
-            StreamBatch { stream: waiting.stream, first, items, settled, after, waited_ms, sent_by_us: None },
-            behind,
+            StreamBatch { stream: state.stream, first, items, settled, after, waited_ms, sent_by_us: None },
+            batch_end,
         ))
     }
 
@@ -229,20 +232,20 @@ impl StreamQueue {
             (item.number, Instant::now() + wait)
         };
 
-        let waits: BTreeMap<u64, Instant> = slow.iter().map(throttle_until).collect();
-        let mut answers: BTreeMap<u64, Bytes> = answers.into_iter().map(|one| (one.number, one.answer)).collect();
-        let mut waiting = self.state.lock();
-        while waiting.first < next
-            && let Some(item) = waiting.items.pop_front()
+        let throttle_ends: BTreeMap<u64, Instant> = slow.iter().map(throttle_until).collect();
+        let mut answers: BTreeMap<u64, Bytes> = answers.into_iter().map(|entry| (entry.number, entry.answer)).collect();
+        let mut state = self.state.lock();
+        while state.first < next
+            && let Some(item) = state.items.pop_front()
         {
-            let response = answers.remove(&waiting.first).unwrap_or_default();
-            let throttle_until = waits.get(&waiting.first).copied();
-            let may_be_resent = waiting.first < waiting.resent_below;
-            waiting.first += 1;
-            waiting.in_flight = waiting.in_flight.saturating_sub(1);
+            let response = answers.remove(&state.first).unwrap_or_default();
+            let throttle_until = throttle_ends.get(&state.first).copied();
+            let may_be_resent = state.first < state.resent_below;
+            state.first += 1;
+            state.in_flight = state.in_flight.saturating_sub(1);
 
-            if let Some(taken) = item.receipt {
-                let _ = taken.send(Receipt { response, may_be_resent, throttle_until });
+            if let Some(sender) = item.receipt {
+                let _ = sender.send(Receipt { response, may_be_resent, throttle_until });
             }
         }
     }
@@ -250,10 +253,10 @@ impl StreamQueue {
     /// Closes the stream and fails all waiting callers.
     pub(crate) fn close(&self) {
         self.capacity.close();
-        let mut waiting = self.state.lock();
-        waiting.closed = true;
-        waiting.items = VecDeque::new();
-        waiting.in_flight = 0;
+        let mut state = self.state.lock();
+        state.closed = true;
+        state.items = VecDeque::new();
+        state.in_flight = 0;
     }
 
     fn try_reserve(&self, bytes: &Bytes) -> Result<OwnedSemaphorePermit, EnqueueError> {
@@ -265,11 +268,11 @@ impl StreamQueue {
 
     fn enqueue(&self, item: Item) -> Result<(), EnqueueError> {
         {
-            let mut waiting = self.state.lock();
-            if waiting.closed {
+            let mut state = self.state.lock();
+            if state.closed {
                 return Err(EnqueueError::NoStream);
             }
-            waiting.items.push_back(item);
+            state.items.push_back(item);
         }
 
         self.item_queued.notify_one();

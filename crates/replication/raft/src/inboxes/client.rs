@@ -117,6 +117,7 @@ impl InboxLog for InboxClient {
     }
 
     fn propose(&self, group: InboxGroup, incarnation: Incarnation, operation: Operation) -> PendingOutcome {
+        // This bug is injected only by tests.
         let mutant_acknowledges_early =
             Mutant::PublishAcknowledgedBeforeCommit.is_on() && matches!(operation, Operation::Publish(_));
 

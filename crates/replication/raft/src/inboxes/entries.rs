@@ -17,7 +17,7 @@ use rollcall_types::{ClusterTime, InboxGroup, formats};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
 
-/// Writes the log entries of one Raft term. Never returns.
+/// Writes the log entries of one Raft term. Each proposal becomes one step of an entry. Never returns.
 pub(crate) async fn run(
     hosted: &HostedInboxes,
     term: u64,
@@ -46,9 +46,11 @@ pub(crate) async fn run(
             in_flight.push(commit(hosted, term, limits_to_set, steps));
         }
 
+        // Wait for an entry to complete, or for new proposals. A failed entry has no latency. Proposals beyond the
+        // limit are dropped, and their senders retry.
         tokio::select! {
             biased;
-            Some(committed) = in_flight.next() => if let Some(latency) = committed {
+            Some(commit_latency) = in_flight.next() => if let Some(latency) = commit_latency {
                 commit_seconds.record(latency);
                 carries_limits = false;
             },
@@ -104,8 +106,8 @@ async fn commit(
     let outcomes: Vec<StepOutcome> = payload::decode_up_to(formats::INBOXES, &reply).ok()?;
 
     // The step that sets the limits comes first in the entry, and no sender waits for its outcome.
-    let own_steps = usize::from(limits.is_some());
-    for (step, outcome) in steps.into_iter().zip(outcomes.into_iter().skip(own_steps)) {
+    let limit_steps = usize::from(limits.is_some());
+    for (step, outcome) in steps.into_iter().zip(outcomes.into_iter().skip(limit_steps)) {
         let _ = step.reply.send(outcome);
     }
 

@@ -32,7 +32,7 @@ pub(crate) async fn run(
     loop {
         let term = hosted.handle().leading_term();
         let term_changed = hosted.handle().until_leading_term_changes(term);
-        let duties = async {
+        let process_proposals = async {
             match term {
                 Some(term) => lead(&groups, group, &hosted, term, &mut queue).await,
                 // Drop proposals that arrived as this node lost leadership. Their senders retry at the new leader.
@@ -44,7 +44,7 @@ pub(crate) async fn run(
             biased;
             () = WhenWoken::new(hosted.stop.cancelled()) => return,
             changed = WhenWoken::new(term_changed) => if changed.is_none() { return },
-            () = duties => return,
+            () = process_proposals => return,
         }
     }
 }
@@ -73,14 +73,14 @@ async fn lead(
 
 /// Proposes the missing maintenance commands whenever the cluster state changes, and again after a failed attempt.
 async fn run_maintenance(groups: &Groups, hosted: &HostedInboxes) {
-    let mut cluster = groups.cluster().replica.watch();
+    let mut cluster_position = groups.cluster().replica.watch();
     loop {
         let steps = missing_maintenance_steps(groups, hosted);
-        let applied = join_all(steps.into_iter().map(|step| hosted.proposer.propose_maintenance(step))).await;
+        let successes = join_all(steps.into_iter().map(|step| hosted.proposer.propose_maintenance(step))).await;
 
-        if applied.contains(&false) {
+        if successes.contains(&false) {
             sleep(MAINTENANCE_INTERVAL).await;
-        } else if cluster.changed().await.is_err() {
+        } else if cluster_position.changed().await.is_err() {
             return;
         }
     }
@@ -127,11 +127,11 @@ fn wants_pattern_routes(groups: &Groups) -> bool {
 
 /// Copies the limits per user into the inbox group's log, because all replicas must change them at the same entry.
 fn missing_user_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxMaintenance> {
-    let applied = hosted.replica().read().state.state.user_limits_revision();
+    let applied_revision = hosted.replica().read().state.state.user_limits_revision();
     let (revision, resources) = {
         let cluster = &groups.cluster().replica.read().state;
         let revision = cluster.resources().of_kind(USER_LIMITS_KIND).map_or(0, |set| set.revision());
-        if applied.is_some_and(|applied| applied >= revision) {
+        if applied_revision.is_some_and(|applied_revision| applied_revision >= revision) {
             return None;
         }
         (revision, cluster.resources().clone())

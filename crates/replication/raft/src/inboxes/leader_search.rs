@@ -53,6 +53,7 @@ pub(crate) async fn call_leader<T, F: Future<Output = Result<T, LeaderCallError>
                 }
                 Some(leader)
             }
+            // Before the next attempt, wait for the local replica to learn of a new leader, or for one probe to finish.
             Err(LeaderCallError::Unavailable) => tokio::select! {
                 biased;
                 leader = wait_for_new_leader(groups, group, target) => Some(leader),

@@ -15,12 +15,12 @@ use tokio::time::Instant;
 const ITEM_OVERHEAD_BYTES: usize = 32;
 
 /// Serves the page requests in order until the size or time budget is used up. Serves at least one request.
-pub(crate) async fn read(hosted: &HostedInboxes, asks: &[InboxReadRequest]) -> io::Result<Vec<FetchedPage>> {
-    let until = Instant::now() + READ_TIME_BUDGET;
-    let mut pages = Vec::with_capacity(asks.len());
+pub(crate) async fn read(hosted: &HostedInboxes, requests: &[InboxReadRequest]) -> io::Result<Vec<FetchedPage>> {
+    let deadline = Instant::now() + READ_TIME_BUDGET;
+    let mut pages = Vec::with_capacity(requests.len());
     let mut bytes = 0;
-    for ask in asks {
-        let page = match read_page(hosted, ask).await {
+    for request in requests {
+        let page = match read_page(hosted, request).await {
             Ok(page) => page,
             Err(error) if pages.is_empty() => return Err(error),
             // Return the pages read so far. The caller's next read starts with the failed request and gets the error
@@ -31,7 +31,7 @@ pub(crate) async fn read(hosted: &HostedInboxes, asks: &[InboxReadRequest]) -> i
         bytes += page.iter().flat_map(|page| &page.items).map(item_bytes).sum::<usize>();
         pages.push(page);
 
-        if bytes >= RESPONSE_BYTES_MAX || Instant::now() >= until {
+        if bytes >= RESPONSE_BYTES_MAX || Instant::now() >= deadline {
             break;
         }
     }
@@ -40,19 +40,21 @@ pub(crate) async fn read(hosted: &HostedInboxes, asks: &[InboxReadRequest]) -> i
 }
 
 /// Reads one page of an inbox. A gap in the page's message numbers means that the inbox no longer needs those messages.
-pub(crate) async fn read_page(hosted: &HostedInboxes, ask: &InboxReadRequest) -> io::Result<FetchedPage> {
-    let ask = InboxReadRequest { max_bytes: ask.max_bytes.min(RESPONSE_BYTES_MAX as u32), ..ask.clone() };
+pub(crate) async fn read_page(hosted: &HostedInboxes, request: &InboxReadRequest) -> io::Result<FetchedPage> {
+    let request = InboxReadRequest { max_bytes: request.max_bytes.min(RESPONSE_BYTES_MAX as u32), ..request.clone() };
     let now = hosted.replica().now();
-    let look = || hosted.replica().read().state.state.read(&ask, now);
-    let Some(page) = look() else { return Ok(None) };
+    let read_positions = || hosted.replica().read().state.state.read(&request, now);
+    let Some(page) = read_positions() else { return Ok(None) };
 
-    let places: Vec<LogPosition> = page.items.iter().filter_map(|item| item.message).collect();
-    let messages = if places.is_empty() { Vec::new() } else { hosted.messages().fetch(&places).await? };
+    let positions: Vec<LogPosition> = page.items.iter().filter_map(|item| item.message).collect();
+    let messages = if positions.is_empty() { Vec::new() } else { hosted.messages().fetch(&positions).await? };
     if messages.iter().all(Option::is_some) {
         return attach_messages(page, messages, None).map(Some);
     }
 
-    look().map(|later| attach_messages(page, messages, Some(&later))).transpose()
+    // A message is missing from the log. It may have been purged since the first read, because the inbox stopped
+    // needing it. A second read shows whether that is so.
+    read_positions().map(|later| attach_messages(page, messages, Some(&later))).transpose()
 }
 
 /// Replaces the log positions in a page with their messages. A missing message is an error unless `later`, a second
@@ -65,17 +67,20 @@ fn attach_messages(
     let Page { items, next, has_more, missed_events } = page;
     let mut page = Page { items: Vec::with_capacity(items.len()), next, has_more, missed_events };
     let mut messages = messages.into_iter();
-    for Item { number, message: place, qos, retain, subscription_ids, shared, expires_in_ms, relay } in items {
-        let message = place.and_then(|_| messages.next().flatten());
-        if let (Some(place), None) = (place, &message) {
+    for Item { number, message: position, qos, retain, subscription_ids, shared, expires_in_ms, relay } in items {
+        let message = position.and_then(|_| messages.next().flatten());
+        if let (Some(position), None) = (position, &message) {
+            // The second read helps only if its page reaches this item.
             let later = later.filter(|later| number < later.next);
             match later.map(|later| later.items.iter().find(|item| item.number == number)) {
+                // The item has left the inbox.
                 Some(None) => continue,
+                // The item is still in the inbox, but without a message.
                 Some(Some(Item { message: None, .. })) => {}
                 _ => {
                     return Err(io::Error::other(format!(
                         "a queued message in log entry {} is missing on this replica",
-                        place.index
+                        position.index
                     )));
                 }
             }

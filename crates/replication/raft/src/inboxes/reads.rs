@@ -66,25 +66,37 @@ impl InboxGroupReader {
         }
     }
 
-    pub(crate) async fn read(&self, at_least: LogIndex, mut asks: Vec<InboxReadRequest>) -> Option<Vec<FetchedPage>> {
+    /// Reads a page for each request, from a replica that has applied at least the log index `at_least`. A limit on
+    /// count, size or time can leave the last requests without a page.
+    pub(crate) async fn read(
+        &self,
+        at_least: LogIndex,
+        mut requests: Vec<InboxReadRequest>,
+    ) -> Option<Vec<FetchedPage>> {
         let at_least = at_least.max(LogIndex(self.last_notified_index.load(Ordering::SeqCst)));
-        asks.truncate(REQUESTS_PER_READ_MAX);
+        requests.truncate(REQUESTS_PER_READ_MAX);
 
         if let Some(hosted) = self.local_replica_at(at_least).await
-            && let Ok(Some(pages)) = timeout(READ_ATTEMPT_TIMEOUT, self.read_local_pages(&hosted, &asks)).await
+            && let Ok(Some(pages)) = timeout(READ_ATTEMPT_TIMEOUT, self.read_local_pages(&hosted, &requests)).await
         {
             return Some(pages);
         }
-        let LeaderResponse::Read(pages) = self.send_to_leader(&LeaderRequest::Read { at_least, asks }).await? else {
+
+        // The local replica is missing, behind or failing, so read from the leader.
+        let LeaderResponse::Read(pages) =
+            self.send_to_leader(&LeaderRequest::Read { at_least, asks: requests }).await?
+        else {
             return None;
         };
 
         Some(pages)
     }
 
+    /// Waits for changes after the log index `after` that affect the inboxes attached to this node's connections.
     pub(crate) async fn wait_for_changes(&self, after: LogIndex) -> Option<ChangedAttachments> {
         let Some(hosted) = self.local_replica_at(after).await else {
-            return self.changes_from_leader(after, true).await;
+            let long_poll = true;
+            return self.changes_from_leader(after, long_poll).await;
         };
 
         let local = wait_for_local_changes(&hosted, self.groups.me(), after, CHANGE_POLL_TIMEOUT).await;
@@ -94,10 +106,11 @@ impl InboxGroupReader {
 
         // A disconnected replica looks the same as an idle one, so the leader is queried as well.
         let after = local.through;
+        let long_poll = false;
         tokio::select! {
             biased;
             changed = wait_for_local_changes(&hosted, self.groups.me(), after, INBOX_READ_TIMEOUT) => Some(changed),
-            Some(changed) = self.changes_from_leader(after, false) => Some(changed),
+            Some(changed) = self.changes_from_leader(after, long_poll) => Some(changed),
         }
     }
 
@@ -162,7 +175,7 @@ impl InboxGroupReader {
 
     async fn send_to_leader(&self, request: &LeaderRequest) -> Option<LeaderResponse> {
         let time_limit = request.long_poll_timeout() + INBOX_READ_TIMEOUT;
-        let try_at = |target| async move {
+        let send_to = |target| async move {
             if target == self.groups.me() {
                 return self.respond_as_leader(target, request).await;
             }
@@ -176,14 +189,14 @@ impl InboxGroupReader {
         };
 
         // The future is boxed so that it does not enlarge the futures of local reads.
-        let call = Box::pin(call_leader(&self.groups, self.group, request.long_poll_timeout(), try_at));
+        let call = Box::pin(call_leader(&self.groups, self.group, request.long_poll_timeout(), send_to));
         timeout(time_limit, call).await.ok()
     }
 
     /// Handles a peer's read request locally. The request is never forwarded, so it cannot loop between nodes.
     pub(crate) async fn handle_peer_request(&self, from: NodeId, request: &[u8]) -> Result<Bytes, String> {
-        let query = payload::decode_up_to(formats::INBOXES, request).map_err(|e| e.to_string())?;
-        let reply = self.respond_as_leader(from, &query).await;
+        let decoded = payload::decode_up_to(formats::INBOXES, request).map_err(|e| e.to_string())?;
+        let reply = self.respond_as_leader(from, &decoded).await;
         payload::encode_as(formats::INBOXES, &reply).map(Bytes::from).map_err(|e| e.to_string())
     }
 
@@ -252,9 +265,9 @@ async fn wait_for_local_changes(
     hosted: &HostedInboxes,
     node: NodeId,
     mut after: LogIndex,
-    wait: Duration,
+    poll_timeout: Duration,
 ) -> ChangedAttachments {
-    let deadline = Instant::now() + wait;
+    let deadline = Instant::now() + poll_timeout;
     let mut positions = hosted.replica().watch();
     loop {
         let mut changed = hosted.replica().read().state.state.changes_after(node, after);
@@ -262,10 +275,12 @@ async fn wait_for_local_changes(
         // The state machine does not see Raft's internal entries, so its index can be lower than `after`.
         after = after.max(changed.through);
         changed.through = after;
-        if has_changes(&changed)
-            || Instant::now() >= deadline
-            || timeout_at(deadline, positions.changed()).await.is_err()
-        {
+        if has_changes(&changed) || Instant::now() >= deadline {
+            return changed;
+        }
+
+        let has_timed_out = timeout_at(deadline, positions.changed()).await.is_err();
+        if has_timed_out {
             return changed;
         }
     }

@@ -51,11 +51,13 @@ pub(crate) async fn run(groups: &Groups, source: InboxGroup, hosted: &HostedInbo
 
     let mut positions = hosted.replica().watch();
     loop {
-        let to_relay = hosted.replica().read().state.state.pending_relays();
-        for relay in to_relay.iter().filter_map(|(target, _)| relays.get(usize::from(target.0))) {
+        // Whenever the replica has applied an entry, wake the relays that have messages to send.
+        let pending_relays = hosted.replica().read().state.state.pending_relays();
+        for relay in pending_relays.iter().filter_map(|(target, _)| relays.get(usize::from(target.0))) {
             relay.has_pending.notify_one();
         }
 
+        // The relays never finish. Polling `running` is what drives them.
         tokio::select! {
             biased;
             Some(_) = running.next() => {}

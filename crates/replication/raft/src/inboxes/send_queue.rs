@@ -120,14 +120,16 @@ impl SendQueue {
         let mut operations_max = BATCH_OPERATIONS_MAX;
 
         loop {
-            let is_full = self.wait_for_operations(operations_max).await;
-            let ticket = self.rounds.join_round(is_full).await;
+            let has_full_batch = self.wait_for_operations(operations_max).await;
+            let ticket = self.rounds.join_round(has_full_batch).await;
             let (operations, replies, queued_bytes) = self.next_batch(operations_max);
             self.rounds.record_sent(&ticket, operations.len());
 
-            let encoded_bytes = queued_bytes - operations.len() * QUEUED_OVERHEAD_BYTES;
+            // The operations move into the proposal, so note first which of them are publishes.
             let is_publish: Vec<_> =
                 operations.iter().map(|operation| matches!(operation, Operation::Publish(_))).collect();
+
+            let encoded_bytes = queued_bytes - operations.len() * QUEUED_OVERHEAD_BYTES;
             let proposal = Proposal::with_capacity(&Step::Batch(Batch { owner, number, operations }), encoded_bytes);
             let outcome = match &proposal {
                 Some(proposal) => Some(steps::propose_with_retry(groups, group, proposal).await),

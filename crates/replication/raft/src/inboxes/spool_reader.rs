@@ -31,30 +31,32 @@ pub enum SpoolPage {
 
 /// Reads from the first replica that has the records intact. If the local one has not, it is repaired.
 pub async fn read_spool(groups: &Groups, read: &SpoolRead) -> io::Result<SpoolPage> {
-    let id = GroupId::inbox_group(read.group);
+    let group_id = GroupId::inbox_group(read.group);
     let me = groups.me();
     let mut error = match read_from(groups, me, read).await {
         Ok((page, _)) => return Ok(page),
         Err(error) => error,
     };
 
+    // The local read has failed. Try the other replicas, first those on serving nodes.
     let needs_repair =
         matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof);
     let mut others: Vec<NodeId> = groups.topology().names.keys().copied().filter(|node| *node != me).collect();
-    others.retain(|node| groups.cluster().replica.read().state.hosts(id, *node));
+    others.retain(|node| groups.cluster().replica.read().state.hosts(group_id, *node));
     others.sort_by_key(|node| !groups.is_serving(*node));
 
     for node in others {
         match read_from(groups, node, read).await {
             Ok((page, bytes)) => {
                 if let Some(hosted) = groups.inbox_replica(read.group).filter(|_| needs_repair) {
-                    tracing::warn!(group = %id, %error, "repairing a spool from another replica");
+                    tracing::warn!(group = %group_id, %error, "repairing a spool from another replica");
                     hosted.messages().spools.write(read.number, read.offsets.start, bytes).await?;
                 }
                 return Ok(page);
             }
+            // Damage to the local replica is the more useful error, so it is kept.
             Err(_) if needs_repair => {}
-            Err(remote) => error = remote,
+            Err(remote_error) => error = remote_error,
         }
     }
 
@@ -64,20 +66,23 @@ pub async fn read_spool(groups: &Groups, read: &SpoolRead) -> io::Result<SpoolPa
 /// Returns the page, and the stored bytes of its records.
 async fn read_from(groups: &Groups, node: NodeId, read: &SpoolRead) -> io::Result<(SpoolPage, Bytes)> {
     let SpoolRead { group, at_least, number, ref offsets, bytes_max } = *read;
-    let available = usize::try_from(offsets.end.saturating_sub(offsets.start)).unwrap_or(usize::MAX);
+    let available_bytes = usize::try_from(offsets.end.saturating_sub(offsets.start)).unwrap_or(usize::MAX);
 
     let damaged = || io::Error::new(io::ErrorKind::InvalidData, DamagedRecord { spool: number, offset: offsets.start });
-    let mut wanted = bytes_max.clamp(EncodedRecord::HEADER_BYTES, CHUNK_BYTES_MAX).min(available);
+    let mut wanted_bytes = bytes_max.clamp(EncodedRecord::HEADER_BYTES, CHUNK_BYTES_MAX).min(available_bytes);
     let mut bytes = Vec::new();
     loop {
-        let request =
-            ChunkRequest { at_least, number, offset: offsets.start + bytes.len() as u64, length: wanted - bytes.len() };
-        let chunk = match node == groups.me() {
-            true => {
-                let hosted = groups.inbox_replica(group).ok_or_else(|| io::Error::other("no replica is reachable"))?;
-                hosted.messages().spools.read(request).await?
-            }
-            false => request.send(&**groups.mesh(), node, GroupId::inbox_group(group)).await?,
+        let request = ChunkRequest {
+            at_least,
+            number,
+            offset: offsets.start + bytes.len() as u64,
+            length: wanted_bytes - bytes.len(),
+        };
+        let chunk = if node == groups.me() {
+            let hosted = groups.inbox_replica(group).ok_or_else(|| io::Error::other("no replica is reachable"))?;
+            hosted.messages().spools.read(request).await?
+        } else {
+            request.send(&**groups.mesh(), node, GroupId::inbox_group(group)).await?
         };
 
         match chunk {
@@ -93,10 +98,11 @@ async fn read_from(groups: &Groups, node: NodeId, read: &SpoolRead) -> io::Resul
             return Ok((SpoolPage::Records(frames.records), bytes.into()));
         }
 
-        if !(bytes.len() + 1..=available).contains(&frames.next_bytes) {
+        // The first record is incomplete. Its size must exceed what was read, and must fit in the requested range.
+        if !(bytes.len() + 1..=available_bytes).contains(&frames.next_bytes) {
             return Err(damaged());
         }
 
-        wanted = frames.next_bytes;
+        wanted_bytes = frames.next_bytes;
     }
 }

@@ -28,13 +28,16 @@ type ReplyHeader = Result<usize, LeaderCallError>;
 /// Sends a proposal to the inbox group's leader and retries until its outcome is known. The caller must apply a
 /// timeout.
 pub(crate) async fn propose_with_retry(groups: &Groups, group: InboxGroup, proposal: &Proposal) -> StepOutcome {
-    let try_at = |target| async move {
+    let propose_to = |target| async move {
         if target == groups.me() {
             return propose_local(groups, group, proposal.clone()).await;
         }
         propose_remote(groups, group, target, proposal).await
     };
-    call_leader(groups, group, Duration::ZERO, try_at).await
+
+    // A proposal is not a long poll, so the leader does not hold back its response.
+    let hold_time = Duration::ZERO;
+    call_leader(groups, group, hold_time, propose_to).await
 }
 
 /// Proposes a maintenance command. Returns `None` if its outcome is not known within the timeout of one attempt.
@@ -68,11 +71,11 @@ async fn propose_remote(
     proposal: &Proposal,
 ) -> Result<StepOutcome, LeaderCallError> {
     let group_id = GroupId::inbox_group(group);
-    let mut outcome = Vec::new();
+    let mut encoded_outcome = Vec::new();
     let mut first_length = None;
 
     loop {
-        let offset = outcome.len();
+        let offset = encoded_outcome.len();
         let request = encode_with_header(&offset, &proposal.encoded).map_err(|_| LeaderCallError::Unavailable)?;
         let call =
             groups.mesh().call(target, Kind::InboxPropose as u32, group_id.0, 0, request, PROPOSE_ATTEMPT_TIMEOUT);
@@ -86,9 +89,9 @@ async fn propose_remote(
             return Err(LeaderCallError::Unavailable);
         }
 
-        outcome.extend_from_slice(&chunk);
-        if outcome.len() >= length {
-            return payload::decode_body(&outcome).map_err(|_| LeaderCallError::Unavailable);
+        encoded_outcome.extend_from_slice(&chunk);
+        if encoded_outcome.len() >= length {
+            return payload::decode_body(&encoded_outcome).map_err(|_| LeaderCallError::Unavailable);
         }
     }
 }

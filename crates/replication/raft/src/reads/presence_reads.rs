@@ -197,17 +197,17 @@ impl PresenceReads {
         partition: PartitionId,
         query: &PartitionQuery,
     ) -> Result<PartitionResponse, StatusError> {
-        let mut read_point = pin!(self.reader.read_point(partition));
-        let mut speculative = None;
+        let mut pending_read_point = pin!(self.reader.read_point(partition));
+        let mut speculative_response = None;
         let read_index = tokio::select! {
             biased;
-            read_index = &mut read_point => read_index?,
+            read_index = &mut pending_read_point => read_index?,
             // The read point requests for all queried partitions are now in flight. Looking up a thousand client ids
             // takes about as long as their round trip, so do the lookups in the meantime.
             () = tokio::task::yield_now(), if matches!(query, PartitionQuery::Statuses(_)) => {
                 let hosted = self.groups.readable_replica_of(partition);
-                speculative = hosted.map(|hosted| query_replica(&hosted.replica().read(), query));
-                read_point.await?
+                speculative_response = hosted.map(|hosted| query_replica(&hosted.replica().read(), query));
+                pending_read_point.await?
             }
         };
 
@@ -221,7 +221,7 @@ impl PresenceReads {
             }
 
             // The speculative lookup is valid only if no entry has been applied since.
-            let response = match speculative {
+            let response = match speculative_response {
                 Some(response) if response.index == applied.index() => response,
                 _ => query_replica(&applied, query),
             };

@@ -113,8 +113,8 @@ impl Queries {
 
         // Every partition returns its share of the page.
         let partition_count = self.groups.topology().partitions;
-        let share = u32::try_from(share_of_page(limit, usize::from(partition_count))).unwrap_or(u32::MAX);
-        let page_query = PartitionQuery::Page { filter, from: query.from, limit: share };
+        let limit_per_partition = u32::try_from(share_of_page(limit, usize::from(partition_count))).unwrap_or(u32::MAX);
+        let page_query = PartitionQuery::Page { filter, from: query.from, limit: limit_per_partition };
         let queries = (0..partition_count).map(|number| (PartitionId(number), page_query.clone())).collect();
         let responses = offload(query_all_in_tasks(self.reads.clone(), queries)).await?;
 

@@ -99,12 +99,12 @@ impl ReadPoints {
         // A caller that sent its term has thereby confirmed this leader. If the two are not a quorum, the terms of the
         // other voters are checked.
         let confirmed_caller = if query.saved_term.is_some() { Some(caller) } else { None };
-        let skip_quorum =
+        let skip_quorum_mutant =
             if group == GroupId::CLUSTER { Mutant::HeartbeatsWithoutQuorum } else { Mutant::ReadPointsWithoutQuorum };
-        if !handle.forms_quorum_with(confirmed_caller) && !skip_quorum.is_on() {
+        if !handle.forms_quorum_with(confirmed_caller) && !skip_quorum_mutant.is_on() {
             let check = if group.as_inbox_group().is_some() { &self.inbox_check } else { &self.check };
-            let confirmed = [me, confirmed_caller.unwrap_or(me)].into();
-            if !check.confirm(group, term, handle.voter_sets(), confirmed, deadline).await {
+            let confirmed_voters = [me, confirmed_caller.unwrap_or(me)].into();
+            if !check.confirm(group, term, handle.voter_sets(), confirmed_voters, deadline).await {
                 return ReadPointResult::Unavailable;
             }
         }

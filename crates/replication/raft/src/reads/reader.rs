@@ -3,6 +3,8 @@
 //!
 //! A response is valid only for the queries that were waiting when its request was sent. A query that arrives later, or
 //! is retried, therefore joins the next request.
+//!
+//! The leader responds with a read point: the log index that a replica must have applied for a read to be linearizable.
 
 use crate::{
     config::{QUERIES_PER_REQUEST_MAX, QUERIES_WAITING_MAX, READ_ATTEMPT_TIMEOUT, RETRY_DELAY},
@@ -125,14 +127,16 @@ impl Reader {
     pub(crate) async fn read_point(&self, partition: PartitionId) -> Result<LogIndex, StatusError> {
         // The client id is arbitrary, because only the query's read point is used.
         let client_id = ClientId::new("-").map_err(|_| StatusError::NotReady)?;
-        self.query(partition, client_id, false).await.map(|answer| answer.index)
+        let may_forward = false;
+        self.query(partition, client_id, may_forward).await.map(|answer| answer.index)
     }
 
     /// Returns a client's status. Fails instead of guessing if the status cannot be confirmed within the status
     /// deadline.
     pub(crate) async fn status(&self, client_id: ClientId) -> Result<OnlineStatus, StatusError> {
         let partition = self.inner.groups.partition_of(&client_id);
-        self.query(partition, client_id, true).await
+        let may_forward = true;
+        self.query(partition, client_id, may_forward).await
     }
 
     /// Submits status queries without waiting, and returns their deadline. They pass to the replication threads in one
@@ -199,8 +203,8 @@ impl Reader {
 
         match tokio::time::timeout_at(deadline, response).await {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(StatusError::NotReady),
-            Err(_) => Err(StatusError::NoQuorum),
+            Ok(Err(_query_dropped)) => Err(StatusError::NotReady),
+            Err(_elapsed) => Err(StatusError::NoQuorum),
         }
     }
 }
@@ -312,6 +316,7 @@ impl Inner {
             return;
         }
 
+        // The bug that tests inject: the replicas are read without a read point.
         if Mutant::LocalReads.is_on() {
             let mut outbox = Outbox::default();
             for (partition, queries) in by_partition {
@@ -334,6 +339,7 @@ impl Inner {
             self.request_read_points(leader, &requests, span).await
         };
 
+        // The outbox collects the responses, and delivers them when it is dropped.
         let mut outbox = Outbox::default();
         for ((partition, queries), read_point) in by_partition.into_iter().zip(read_points) {
             match self.mutant_reuse_point(partition, read_point) {

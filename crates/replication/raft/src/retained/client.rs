@@ -116,12 +116,12 @@ impl RetainedClient {
         partition: PartitionId,
         operation: RetainedOperation,
     ) -> Result<RetainedOutcome, RetainError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, outcome) = oneshot::channel();
         self.enqueue(partition, operation, Some(reply), None)?;
-        match tokio::time::timeout(self.groups.config().claim_deadline, answer).await {
+        match tokio::time::timeout(self.groups.config().claim_deadline, outcome).await {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(RetainError::NotServing),
-            Err(_) => Err(RetainError::Unavailable),
+            Ok(Err(_queue_stopped)) => Err(RetainError::NotServing),
+            Err(_elapsed) => Err(RetainError::Unavailable),
         }
     }
 
@@ -134,9 +134,10 @@ impl RetainedClient {
     ) -> Result<(), RetainError> {
         let serving = self.serving.load();
         let serving = serving.as_ref().ok_or(RetainError::NotServing)?;
-        let (queue, turns) = serving.queues.get(usize::from(partition.0)).ok_or(RetainError::NotServing)?;
-        let change = QueuedRetained { operation, reply, pending_guard: Some(turns.register()), _permit: permit };
-        queue.try_send(change).map_err(|refused| match refused {
+        let (queue, pending_changes) = serving.queues.get(usize::from(partition.0)).ok_or(RetainError::NotServing)?;
+        let change =
+            QueuedRetained { operation, reply, pending_guard: Some(pending_changes.register()), _permit: permit };
+        queue.try_send(change).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => RetainError::Busy,
             mpsc::error::TrySendError::Closed(_) => RetainError::NotServing,
         })
@@ -146,8 +147,10 @@ impl RetainedClient {
     /// them.
     async fn wait_for_earlier_changes(&self, partition: PartitionId) {
         let serving = self.serving.load_full();
-        if let Some((_, turns)) = serving.as_ref().and_then(|serving| serving.queues.get(usize::from(partition.0))) {
-            turns.wait_for_earlier(self.groups.config().claim_deadline).await;
+        if let Some((_, pending_changes)) =
+            serving.as_ref().and_then(|serving| serving.queues.get(usize::from(partition.0)))
+        {
+            pending_changes.wait_for_earlier(self.groups.config().claim_deadline).await;
         }
     }
 
@@ -156,9 +159,10 @@ impl RetainedClient {
     }
 
     fn partitions_of_filter(&self, filter: &str) -> Vec<PartitionId> {
-        match filter.contains(['+', '#']) {
-            true => (0..self.groups.topology().partitions).map(PartitionId).collect(),
-            false => vec![self.partition_of(filter)],
+        if filter.contains(['+', '#']) {
+            (0..self.groups.topology().partitions).map(PartitionId).collect()
+        } else {
+            vec![self.partition_of(filter)]
         }
     }
 
@@ -243,11 +247,17 @@ impl RetainedStore for RetainedClient {
         let operation = self.prepare_write(&message, publisher)?;
         let partition = self.partition_of(&message.topic);
         let permits = self.serving.load().as_ref().and_then(|term| term.permits.get(usize::from(partition.0)).cloned());
+        let permits = permits.ok_or(RetainError::NotServing)?;
 
-        // The caller must be able to tell a full queue from a task that yields.
-        let permit = tokio::task::unconstrained(permits.ok_or(RetainError::NotServing)?.acquire_owned()).await;
+        // Wait for space in the queue. This future must be pending only if the queue is full. tokio would also return
+        // `Pending` when the task has used up its scheduling budget, which `unconstrained` prevents.
+        let permit = tokio::task::unconstrained(permits.acquire_owned()).await;
+        let permit = permit.map_err(|_closed| RetainError::NotServing)?;
+
         let (reply, outcome) = oneshot::channel();
-        self.enqueue(partition, operation, Some(reply), Some(permit.map_err(|_| RetainError::NotServing)?))?;
+        self.enqueue(partition, operation, Some(reply), Some(permit))?;
+
+        // The change is queued. The returned future resolves once its outcome is known.
         Ok(Box::pin(async move { outcome.await.map_err(|_| RetainError::NotServing)?.and_then(require_applied) }))
     }
 
@@ -278,12 +288,12 @@ impl RetainedStore for RetainedClient {
             join_all(partitions.iter().map(|partition| self.wait_for_earlier_changes(*partition))).await;
         }
 
-        let share = limit.min(2 * limit / partitions.len().max(1) + LIST_SHARE_MARGIN);
+        let limit_per_partition = limit.min(2 * limit / partitions.len().max(1) + LIST_SHARE_MARGIN);
         let mut merged = RetainedListing::default();
-        for some in partitions.chunks(CONCURRENT_READS_MAX) {
-            let reads: Vec<_> = some
+        for chunk in partitions.chunks(CONCURRENT_READS_MAX) {
+            let reads: Vec<_> = chunk
                 .iter()
-                .map(|partition| self.reader.read_listing(*partition, selection, from.clone(), share))
+                .map(|partition| self.reader.read_listing(*partition, selection, from.clone(), limit_per_partition))
                 .collect();
             for listing in join_all(reads).await {
                 merged.merge(listing.ok_or(RetainedReadError::NoQuorum)?, limit, LIST_PAYLOAD_BYTES_MAX);
@@ -295,25 +305,28 @@ impl RetainedStore for RetainedClient {
 
     async fn count_selected(&self, selection: TopicSelection<'_>) -> Result<u64, RetainedReadError> {
         let mut total = 0;
-        for some in self.partitions_of_filter(selection.filter).chunks(CONCURRENT_READS_MAX) {
-            let counts: Vec<_> = some.iter().map(|partition| self.count_in(*partition, selection)).collect();
+        for chunk in self.partitions_of_filter(selection.filter).chunks(CONCURRENT_READS_MAX) {
+            let counts: Vec<_> = chunk.iter().map(|partition| self.count_in(*partition, selection)).collect();
             total += join_all(counts).await.into_iter().sum::<Option<u64>>().ok_or(RetainedReadError::NoQuorum)?;
         }
         Ok(total)
     }
 
     async fn flush(&self, topic: Option<&str>) {
-        let only = topic.map(|topic| self.partition_of(topic));
+        let topic_partition = topic.map(|topic| self.partition_of(topic));
         let all = (0..self.groups.topology().partitions).map(PartitionId);
-        let partitions = all.filter(|partition| only.is_none_or(|only| only == *partition));
-        // One after another, each wait would also include the changes submitted during the previous ones.
+        let partitions =
+            all.filter(|partition| topic_partition.is_none_or(|topic_partition| topic_partition == *partition));
+
+        // The waits start together. A wait that started later would also cover changes submitted after this call.
         join_all(partitions.map(|partition| self.wait_for_earlier_changes(partition))).await;
     }
 
     async fn candidate_partitions(&self, filter: &str) -> Option<Vec<PartitionId>> {
         let is_remote = |p| self.groups.readable_replica_of(PartitionId(p)).is_none();
 
-        // A node with all replicas sends its filters nowhere.
+        // A probe finds the partitions that may hold a matching topic. It saves nothing if the filter names a single
+        // topic, or if this node has a replica of every partition.
         if !filter.contains(['+', '#']) || !(0..self.groups.topology().partitions).any(is_remote) {
             return None;
         }
@@ -328,26 +341,30 @@ impl RetainedStore for RetainedClient {
     }
 
     async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError> {
-        let partitions = self.groups.topology().partitions;
-        let one = !filter.contains(['+', '#']);
-        let partition = if one { self.partition_of(filter) } else { from.partition };
-        if partition.0 >= partitions {
+        let partition_count = self.groups.topology().partitions;
+
+        // A filter without wildcards matches in one partition. Any other is read from one partition after another.
+        let is_single_topic = !filter.contains(['+', '#']);
+        let partition = if is_single_topic { self.partition_of(filter) } else { from.partition };
+        if partition.0 >= partition_count {
             return Ok(RetainedPage::default());
         }
 
+        // Before a partition's first page, wait for the changes that were already submitted on this node.
         if from.within.is_none() {
             self.wait_for_earlier_changes(partition).await;
         }
 
         let page = self.reader.read_page(partition, filter, from.within).await.ok_or(RetainedReadError::NoQuorum)?;
-        let following = PartitionId(partition.0 + 1);
+        let next_partition = PartitionId(partition.0 + 1);
         let next = match page.next {
             Some(within) => Some(RetainedPosition { partition, within: Some(within) }),
-            None if one || following.0 >= partitions => None,
-            None => Some(RetainedPosition { partition: following, within: None }),
+            None if is_single_topic || next_partition.0 >= partition_count => None,
+            None => Some(RetainedPosition { partition: next_partition, within: None }),
         };
 
-        let recent = page.recent.iter().map(|one| (one.index as usize, Duration::from_millis(one.age_ms.into())));
+        let recent =
+            page.recent.iter().map(|message| (message.index as usize, Duration::from_millis(message.age_ms.into())));
         Ok(RetainedPage { messages: page.messages, next, recent: recent.collect() })
     }
 }

@@ -30,7 +30,8 @@ impl PendingChanges {
             number = waiting.next;
             waiting.next += 1;
             waiting.numbers.insert(number);
-            // No query waits for a later change.
+
+            // Wake no query, because a query waits only for changes that were registered before it.
             false
         });
 
@@ -38,13 +39,16 @@ impl PendingChanges {
     }
 
     /// Waits until every change registered before this call has an outcome, or until the timeout passes.
-    pub(crate) async fn wait_for_earlier(&self, within: Duration) {
-        let now = self.0.borrow().next;
-        let mut turns = self.0.subscribe();
+    pub(crate) async fn wait_for_earlier(&self, max_wait: Duration) {
+        let first_later_number = self.0.borrow().next;
+        let mut changes = self.0.subscribe();
         // A timeout is not an error here: if a change takes that long, its partition has no quorum, and the caller's
         // query will fail anyway.
-        let _ =
-            timeout(within, turns.wait_for(|waiting| waiting.numbers.first().is_none_or(|first| *first >= now))).await;
+        let _ = timeout(
+            max_wait,
+            changes.wait_for(|pending| pending.numbers.first().is_none_or(|first| *first >= first_later_number)),
+        )
+        .await;
     }
 }
 

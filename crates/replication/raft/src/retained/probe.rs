@@ -76,15 +76,19 @@ impl Prober {
     }
 
     async fn serve_batch(&self, batch: Vec<QueuedProbe>) {
-        let (filters, replies): (Vec<_>, Vec<_>) = batch.into_iter().map(|one| (one.filter, one.reply)).unzip();
+        let (filters, replies): (Vec<_>, Vec<_>) = batch.into_iter().map(|probe| (probe.filter, probe.reply)).unzip();
         let calls = self
             .partitions_by_target()
             .into_iter()
             .map(|(target, partitions)| self.probe_node(target, ProbeRequest { partitions, filters: filters.clone() }));
 
-        let found: BTreeMap<PartitionId, Matches> = join_all(calls).await.into_iter().flatten().collect();
-        for (index, reply) in replies.into_iter().enumerate() {
-            let candidates = found.iter().filter(|(_, matches)| matches.as_ref().is_none_or(|m| m.contains(&index)));
+        let matches_by_partition: BTreeMap<PartitionId, Matches> =
+            join_all(calls).await.into_iter().flatten().collect();
+        for (filter_index, reply) in replies.into_iter().enumerate() {
+            // A partition that could not be read is a candidate for every filter.
+            let candidates = matches_by_partition.iter().filter(|(_, matches)| {
+                matches.as_ref().is_none_or(|filter_indexes| filter_indexes.contains(&filter_index))
+            });
             // The caller may have timed out.
             let _ = reply.send(candidates.map(|(partition, _)| *partition).collect());
         }
@@ -106,18 +110,19 @@ impl Prober {
 
     async fn probe_node(&self, target: NodeId, request: ProbeRequest) -> Vec<(PartitionId, Matches)> {
         if target == self.groups.me() {
-            let found = self.probe_locally(&request).await;
-            return request.partitions.into_iter().zip(found).collect();
+            let results = self.probe_locally(&request).await;
+            return request.partitions.into_iter().zip(results).collect();
         }
 
-        let count = request.partitions.len();
-        let found = self.call(target, &request).await.filter(|found| found.len() == count);
-        let found = found.unwrap_or_else(|| vec![None; count]);
-        for (partition, _) in request.partitions.iter().zip(&found).filter(|(_, matches)| matches.is_none()) {
+        // If the call fails, no partition was read. Their leader hints are cleared, so that another node can be chosen.
+        let partition_count = request.partitions.len();
+        let results = self.call(target, &request).await.filter(|results| results.len() == partition_count);
+        let results = results.unwrap_or_else(|| vec![None; partition_count]);
+        for (partition, _) in request.partitions.iter().zip(&results).filter(|(_, matches)| matches.is_none()) {
             self.groups.set_leader_hint(GroupId::partition(*partition), None);
         }
 
-        request.partitions.into_iter().zip(found).collect()
+        request.partitions.into_iter().zip(results).collect()
     }
 
     async fn call(&self, target: NodeId, request: &ProbeRequest) -> Option<Vec<Matches>> {
@@ -131,7 +136,8 @@ impl Prober {
     }
 
     async fn probe_replica(&self, partition: PartitionId, filters: &[String]) -> Matches {
-        if !timeout(READ_ATTEMPT_TIMEOUT, self.reader.catch_up(partition)).await.ok()? {
+        let is_caught_up = timeout(READ_ATTEMPT_TIMEOUT, self.reader.catch_up(partition)).await.ok()?;
+        if !is_caught_up {
             return None;
         }
 

@@ -44,13 +44,15 @@ pub(crate) struct RetainedQueue {
 impl RetainedQueue {
     /// Returns the queue's sender and a task that the caller must run.
     pub(crate) fn open(self) -> (mpsc::Sender<QueuedRetained>, impl Future<Output = ()> + Send + 'static) {
-        // Publishers that can wait get permits for one half, so that they leave space for wills.
+        // Publishers need a permit, and the permits cover only half of the channel. The other half stays free for
+        // changes that cannot wait for a permit, such as wills.
         let (sender, queue) = mpsc::channel(2 * RETAINED_WAITING_MAX);
         (sender, self.run(queue))
     }
 
     async fn run(self, mut queue: mpsc::Receiver<QueuedRetained>) {
         let mut number = 0;
+        // A change stays in `waiting` until its outcome is known. `received` is only a reusable buffer.
         let mut waiting: VecDeque<QueuedRetained> = VecDeque::new();
         let mut received = Vec::new();
         loop {
@@ -58,14 +60,14 @@ impl RetainedQueue {
                 tokio::select! {
                     biased;
                     () = self.stop.cancelled() => break,
-                    n = queue.recv_many(&mut received, BATCH_OPERATIONS_MAX) => if n == 0 { break },
+                    count = queue.recv_many(&mut received, BATCH_OPERATIONS_MAX) => if count == 0 { break },
                 }
             }
 
             while waiting.len() + received.len() < BATCH_OPERATIONS_MAX
-                && let Ok(more) = queue.try_recv()
+                && let Ok(queued) = queue.try_recv()
             {
-                received.push(more);
+                received.push(queued);
             }
 
             waiting.extend(received.drain(..));
@@ -103,25 +105,26 @@ impl RetainedQueue {
             return vec![RetainedOutcome::Superseded; count];
         };
 
-        let mut target = None;
+        let mut redirected_to = None;
         loop {
-            let to = target.take().or_else(|| self.groups.request_target(group));
-            let answer = match to {
+            let target = redirected_to.take().or_else(|| self.groups.request_target(group));
+            let result = match target {
                 None => Err(ProposeResult::Unavailable),
-                Some(to) => self.propose(to, batch, &encoded).await,
+                Some(target) => self.propose(target, batch, &encoded).await,
             };
 
-            match answer {
+            match result {
                 Ok(outcomes) if outcomes.len() == count => {
-                    self.groups.set_leader_hint(group, to);
+                    self.groups.set_leader_hint(group, target);
                     return outcomes;
                 }
                 Err(ProposeResult::Redirect(leader)) => {
                     self.groups.set_leader_hint(group, Some(leader));
-                    if to == Some(leader) {
+                    // A redirect to the node that was just tried would otherwise cause a busy loop.
+                    if target == Some(leader) {
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
-                    target = Some(leader);
+                    redirected_to = Some(leader);
                 }
                 _ => {
                     self.groups.set_leader_hint(group, None);
@@ -131,8 +134,8 @@ impl RetainedQueue {
         }
     }
 
-    async fn propose(&self, to: NodeId, batch: &RetainedBatch, encoded: &Bytes) -> RetainedProposeResult {
-        if to == self.groups.me() {
+    async fn propose(&self, target: NodeId, batch: &RetainedBatch, encoded: &Bytes) -> RetainedProposeResult {
+        if target == self.groups.me() {
             let hosted = self.groups.replica_of(self.partition).ok_or(ProposeResult::Unavailable)?;
             let proposed = hosted.proposer.propose_retained(batch.clone());
             return tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, proposed)
@@ -145,7 +148,7 @@ impl RetainedQueue {
         match self
             .groups
             .mesh()
-            .call(to, Kind::RetainedPropose as u32, group, 0, request, PROPOSE_ATTEMPT_TIMEOUT)
+            .call(target, Kind::RetainedPropose as u32, group, 0, request, PROPOSE_ATTEMPT_TIMEOUT)
             .await
         {
             Ok(reply) => decode_retained_reply(&reply),
@@ -169,7 +172,7 @@ pub(crate) fn encode_retained_reply(answer: RetainedProposeResult) -> ProposeRep
             Ok(bytes) => ProposeReply { answer: Some(propose_reply::Answer::Outcomes(Bytes::from(bytes))) },
             Err(_) => encode_propose_reply(ProposeResult::Unavailable),
         },
-        Err(turned_away) => encode_propose_reply(turned_away),
+        Err(rejection) => encode_propose_reply(rejection),
     }
 }
 

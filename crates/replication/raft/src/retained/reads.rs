@@ -87,13 +87,20 @@ impl RetainedReader {
         query: PageRequest,
         list: Option<ListRequest>,
     ) -> Option<Reply> {
-        let until = Instant::now() + self.groups.config().status_deadline;
+        let deadline = Instant::now() + self.groups.config().status_deadline;
         let group = GroupId::partition(partition);
         let request = Bytes::from(payload::encode_with_tail(&query, list.as_ref()).ok()?);
-        while Instant::now() < until {
-            if let Some(to) = self.groups.request_target(group) {
-                let within = READ_ATTEMPT_TIMEOUT.max(until.saturating_duration_since(Instant::now()));
-                let call = self.groups.mesh().call(to, Kind::RetainedRead as u32, group.0, 0, request.clone(), within);
+        while Instant::now() < deadline {
+            if let Some(target) = self.groups.request_target(group) {
+                let call_timeout = READ_ATTEMPT_TIMEOUT.max(deadline.saturating_duration_since(Instant::now()));
+                let call = self.groups.mesh().call(
+                    target,
+                    Kind::RetainedRead as u32,
+                    group.0,
+                    0,
+                    request.clone(),
+                    call_timeout,
+                );
                 if let Ok(bytes) = call.await
                     && let Ok((_, body)) = payload::split_version(&bytes, FORMAT_VERSION)
                     && let Ok(reply) = payload::decode_body_with_tails(body)

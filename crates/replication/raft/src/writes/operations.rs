@@ -106,7 +106,7 @@ impl OperationQueue {
     async fn run(self, mut queue: mpsc::Receiver<QueuedOperation>) {
         let mut next_number = 1;
         let mut highest_granted = None;
-        let mut must_enable_reports = !Mutant::TakeoverWillNotKept.is_on();
+        let mut must_enable_will_reports = !Mutant::TakeoverWillNotKept.is_on();
         // An operation stays in `waiting` until its outcome is known. `received` is only a reusable buffer.
         let mut waiting: VecDeque<QueuedOperation> = VecDeque::new();
         let mut received: Vec<QueuedOperation> = Vec::new();
@@ -128,13 +128,16 @@ impl OperationQueue {
             }
             waiting.extend(received.drain(..));
 
-            // The incarnation's first operation announces that it reports the takeover wills that it publishes.
-            if must_enable_reports {
-                must_enable_reports = false;
+            // After a takeover, a node publishes the will of the replaced connection and reports that to the partition.
+            // The incarnation's first operation announces that it sends such reports.
+            if must_enable_will_reports {
+                must_enable_will_reports = false;
                 self.outstanding.add();
                 waiting.push_front(QueuedOperation::without_caller(Operation::ReportWill(WillReport::Enable)));
             }
 
+            // With either of these features, a claim's outcome must include its history: the effects of the client's
+            // earlier connections that other nodes may not have processed yet.
             let scale_out = self.groups.scale_out();
             let with_history = scale_out.has_filtered_feeds() || scale_out.pattern_routes();
             let operations = next_batch(&waiting, with_history);
@@ -154,6 +157,7 @@ impl OperationQueue {
                 continue;
             }
 
+            // `claim_result` needs the highest epoch of the earlier batches to interpret the outcome of a retry.
             let granted_before = highest_granted;
             let granted_in_batch = outcomes.iter().filter_map(granted_epoch).max();
             highest_granted = granted_in_batch.max(granted_before);

@@ -1,5 +1,9 @@
 //! This node's presence store. It submits the claims and releases of the serving incarnation, and serves linearizable
 //! queries even when no incarnation is serving.
+//!
+//! A claim is a connection's ownership of a client id, and a release ends it. An incarnation is one registration of a
+//! node with the cluster; its fence is the log entry that ends all its claims. A partition's feed is the ordered stream
+//! of its connects and disconnects. A client's observers are the nodes that may assume an outdated location for it.
 
 use crate::{
     config::{OPERATION_BYTES_MAX, TAKEOVER_NOTIFY_CONCURRENCY, TAKEOVER_NOTIFY_TIMEOUT},
@@ -141,8 +145,9 @@ impl PresenceClient {
         self.stop_serving().await;
     }
 
-    /// Queues a claim and waits for its outcome. If `exempt` is set, a connection on another node defers the claim,
-    /// unless its owner is in that list.
+    /// Queues a claim and waits for its outcome. With `exempt` set, the claim does not take over a connection on
+    /// another node, and fails with `ClaimError::Deferred` instead. Connections of the owners in `exempt` are still
+    /// taken over.
     async fn submit_claim(
         &self,
         details: ClaimDetails,
@@ -194,8 +199,8 @@ impl PresenceClient {
         Ok(Box::pin(async move {
             match tokio::time::timeout(timeout, outcome).await {
                 Ok(Ok(result)) => result,
-                Ok(Err(_)) => Err(ClaimError::NotServing),
-                Err(_) => Err(ClaimError::Unavailable),
+                Ok(Err(_queue_stopped)) => Err(ClaimError::NotServing),
+                Err(_elapsed) => Err(ClaimError::Unavailable),
             }
         }))
     }

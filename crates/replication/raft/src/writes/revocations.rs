@@ -1,4 +1,7 @@
 //! Notifies the former owners and the watchers of a client id of a new claim, until each has confirmed it or is retired.
+//!
+//! A former owner held an earlier claim and may still have the client's connection open. A watcher may have cached the
+//! client's location. The `Mutant` switches are bugs that only tests turn on.
 
 use crate::{
     config::{TAKEOVER_NOTIFY_TIMEOUT, UNAVAILABLE_RETRY_DELAY},
@@ -78,16 +81,16 @@ impl RevocationNotifier {
         );
         let _permit = permits.acquire().await;
 
-        let retired = async {
-            let mut position = self.groups.cluster().replica().watch();
+        let until_retired = async {
+            let mut applied_position = self.groups.cluster().replica().watch();
             while !self.is_retired(target) || Mutant::FencedOwnerAwaited.is_on() {
-                let _ = position.changed().await;
+                let _ = applied_position.changed().await;
             }
         };
 
         tokio::select! {
             biased;
-            () = retired => {}
+            () = until_retired => {}
             () = request => {}
         }
     }
@@ -108,6 +111,6 @@ impl RevocationNotifier {
     /// An incarnation that the local cluster state does not know yet is not retired.
     fn is_retired(&self, owner: Owner) -> bool {
         let applied = self.groups.cluster().replica().read();
-        applied.state.fences().any(|(node, retired)| node == owner.node && retired >= owner.incarnation)
+        applied.state.fences().any(|(node, retired_through)| node == owner.node && retired_through >= owner.incarnation)
     }
 }

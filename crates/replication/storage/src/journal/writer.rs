@@ -97,7 +97,7 @@ impl Writer {
             let deadline = [Some(compaction_due), commit_due, witness_due].into_iter().flatten().min();
             let batch = self.journal.queue.pop_batch(deadline);
 
-            let _write = shared.writes.start(WriterThread::Journal);
+            let _write_in_progress = shared.writes.start(WriterThread::Journal);
             let has_waiter = batch.ops.iter().any(|op| op.kind.has_waiter());
             self.staged.extend(batch.ops);
             self.shared.health.check()?;
@@ -115,6 +115,7 @@ impl Writer {
                 commit_due = None;
             }
 
+            // The witness file records the last commit, so that a restart detects lost writes. Its sync is delayed.
             if self.appender.witness.is_unsynced() {
                 let due_at = *witness_due.get_or_insert(now + self.shared.config.witness_sync_delay);
                 if batch.closed || now >= due_at {
@@ -150,6 +151,7 @@ impl Writer {
 
             let mut view = op.group.view();
             match &op.kind {
+                // After a later truncation, other entries may have these indexes, and they are not durable yet.
                 WriteOpKind::Append { last, truncations, .. } if *truncations == view.truncations => {
                     view.cache.mark_durable(last.index + 1);
                 }

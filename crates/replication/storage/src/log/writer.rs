@@ -3,6 +3,10 @@
 //!
 //! A group's writes are applied in queue order. Each batch includes the group's log metadata, so votes, appends,
 //! truncations and purges that are dequeued together become durable atomically.
+//!
+//! The witness is a separate file that records the revision (batch sequence number) of each group's last commit. At
+//! startup it reveals whether the database has lost an acknowledged write. The crash points and mutants in this file
+//! are compiled only into test builds.
 
 use crate::{
     config::StoreConfig,
@@ -128,7 +132,7 @@ impl Writer {
         loop {
             let batch = self.shared.queue.pop_batch(self.next_deadline(staged, witness_due));
             let is_last = batch.closed;
-            let _write = shared.writes.start(WriterThread::Database);
+            let _write_in_progress = shared.writes.start(WriterThread::Database);
 
             if let Err(error) = self.write_once(batch, staged, &mut witness_due) {
                 self.shared.health.fail(&error);
@@ -246,6 +250,7 @@ impl Writer {
                 staged_group.durable_end = None;
                 staged_group.remove_from(0)?;
             }
+            // Only the journal stores excerpts.
             WriteOpKind::Excerpts { done, .. } => drop(done.send(Err(io::ErrorKind::Unsupported.into()))),
             WriteOpKind::Purge { upto } => {
                 staged_group.purge_from.get_or_insert(metadata.extent.first);
@@ -265,6 +270,8 @@ impl Writer {
 
         #[cfg(feature = "mutants")]
         let has_vote = staged.groups.values().any(|staged_group| staged_group.has_vote);
+
+        // Write the batches to sled, and flush its buffers to the file.
         let revisions = self.apply(staged)?;
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("appended");
@@ -288,6 +295,8 @@ impl Writer {
 
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("synced");
+
+        // The data is durable, so the witness may now record it.
         self.witness.write(revisions).map_err(|error| disk_error("writing the witness", &error))?;
 
         if self.shared.config.witness_sync_delay.is_zero() {

@@ -62,15 +62,26 @@ impl CatchUp {
     }
 
     /// Brings this node's subscription routes up to date at the start of each serving term. Never returns.
-    pub(super) async fn run(&self, groups: &Groups, points: &ReadPoints, followed: &BTreeMap<InboxGroup, Progress>) {
+    pub(super) async fn run(
+        &self,
+        groups: &Groups,
+        read_points: &ReadPoints,
+        local_progress: &BTreeMap<InboxGroup, Progress>,
+    ) {
         let mut terms = self.term.subscribe();
         loop {
-            let begun = *terms.borrow_and_update();
+            let started_term = *terms.borrow_and_update();
+            let is_catching_up = started_term.stage == Stage::CatchingUp;
+
+            // A change of the term cancels its catch-up.
             tokio::select! {
                 biased;
                 _ = terms.changed() => {}
-                () = catch_up(groups, points, followed, begun.incarnation), if begun.stage == Stage::CatchingUp => {
-                    self.update_term(|term| if term == begun { ServingTerm { stage: Stage::Done, ..term } } else { term });
+                () = catch_up(groups, read_points, local_progress, started_term.incarnation), if is_catching_up => {
+                    // If the term has ended or another has begun meanwhile, this catch-up does not count for it.
+                    self.update_term(|term| {
+                        if term == started_term { ServingTerm { stage: Stage::Done, ..term } } else { term }
+                    });
                 }
             }
         }
@@ -88,22 +99,23 @@ impl CatchUp {
 /// are loaded up to it.
 pub(super) async fn catch_up(
     groups: &Groups,
-    points: &ReadPoints,
-    followed: &BTreeMap<InboxGroup, Progress>,
+    read_points: &ReadPoints,
+    local_progress: &BTreeMap<InboxGroup, Progress>,
     incarnation: Incarnation,
 ) {
     let cluster = groups.cluster().replica();
-    let mut position = cluster.watch();
+    let mut applied_position = cluster.watch();
     while cluster.read().state.last_incarnation(groups.me()) < incarnation {
-        let _ = position.changed().await;
+        let _ = applied_position.changed().await;
     }
 
     // Inbox groups created after this incarnation registered need no catch-up, because every SUBACK in them has waited
     // for this node to apply the route.
     if cluster.read().state.inbox_groups().is_some() {
-        let each = followed.iter().map(|(group, followed)| async move {
-            followed.wait_for_index(read_point(groups, points, GroupId::inbox_group(*group)).await).await
+        let group_catch_ups = local_progress.iter().map(|(group, progress)| async move {
+            let read_index = read_point(groups, read_points, GroupId::inbox_group(*group)).await;
+            progress.wait_for_index(read_index).await
         });
-        join_all(each).await;
+        join_all(group_catch_ups).await;
     }
 }

@@ -18,6 +18,8 @@ pub(super) async fn run(groups: &Groups, group: InboxGroup, local_progress: &Pro
     loop {
         // A follower keeps checking too, because it may become the leader.
         while let Some((index, is_leader)) = unconfirmed(groups, group) {
+            // The leader waits until all nodes have applied the routes up to `index`, and then logs that fact. The
+            // `Mutant` switches are bugs that only tests turn on.
             if is_leader
                 && !Mutant::InboxRoutesNeverConfirmed.is_on()
                 && (Mutant::InboxRoutesConfirmedEarly.is_on() || cluster_progress.wait_for_index(index).await)

@@ -16,6 +16,7 @@ pub(super) async fn follow(groups: &Groups, group: InboxGroup, progress: &Progre
         let update = next_update(groups, group, progress, &mut followed.cursor).await;
         sink.set_inbox_routes(group, &followed.apply(update));
 
+        // During a full reload the routing table is incomplete, so no progress is reported.
         if followed.cursor.reload_after.is_none() {
             sink.set_inbox_index(group, followed.cursor.index);
             progress.advance(followed.cursor.index);
@@ -33,8 +34,8 @@ async fn next_update(groups: &Groups, group: InboxGroup, progress: &Progress, cu
 
     // This long poll stays open during the short requests below, because a cancelled poll would keep waiting on the
     // leader.
-    let change = source::read(groups, group, RouteRequest { cursor: cursor.clone(), until: None });
-    let passing = async {
+    let long_poll = source::read(groups, group, RouteRequest { cursor: cursor.clone(), until: None });
+    let advance_cursor = async {
         loop {
             let until = Some(progress.next_target().await);
             let update = source::read(groups, group, RouteRequest { cursor: cursor.clone(), until }).await;
@@ -49,7 +50,7 @@ async fn next_update(groups: &Groups, group: InboxGroup, progress: &Progress, cu
 
     tokio::select! {
         biased;
-        update = change => update,
-        update = passing, if is_loaded => update,
+        update = long_poll => update,
+        update = advance_cursor, if is_loaded => update,
     }
 }

@@ -5,6 +5,9 @@
 //! all registered nodes have applied the subscription's route change (`propagation.rs`). A node that registers later
 //! first catches up to a read point (`catch_up.rs`). With pattern routes, the group also records which routes all nodes
 //! know (`confirmation.rs`).
+//!
+//! A read point is a log index, confirmed by a group's leader, that covers every write acknowledged so far. A serving
+//! term is the period in which one incarnation (one registration of this node with the cluster) serves clients.
 
 mod catch_up;
 mod confirmation;
@@ -49,13 +52,13 @@ pub struct InboxRoutes {
 impl InboxRoutes {
     pub(crate) fn new(groups: Arc<Groups>, read_points: Arc<ReadPoints>) -> Self {
         let partitions = groups.topology().partitions;
-        let of_each = || InboxGroup::all(partitions).map(|group| (group, Progress::default())).collect();
+        let progress_per_group = || InboxGroup::all(partitions).map(|group| (group, Progress::default())).collect();
         InboxRoutes {
             groups,
             read_points,
             catch_up: CatchUp::default(),
-            local_progress: Arc::new(of_each()),
-            cluster_progress: of_each(),
+            local_progress: Arc::new(progress_per_group()),
+            cluster_progress: progress_per_group(),
         }
     }
 
@@ -77,31 +80,36 @@ impl InboxRoutes {
             let groups = &*self.groups;
             let read_points = &*self.read_points;
             let sink = &*sink;
-            let mut following = Vec::new();
-            for ((&group, local_progress), known) in self.local_progress.iter().zip(self.cluster_progress.values()) {
-                following.push(WhenWoken::new(async move {
+            let mut group_tasks = Vec::new();
+
+            // Both maps have the same keys, so their entries pair up by group.
+            let progress_pairs = self.local_progress.iter().zip(self.cluster_progress.values());
+            for ((&group, local_progress), cluster_progress) in progress_pairs {
+                group_tasks.push(WhenWoken::new(async move {
                     groups.until_serving_format().await;
-                    let rounds = PropagationCheck { groups, read_points, group, local_progress };
+                    let propagation_check = PropagationCheck { groups, read_points, group, local_progress };
                     tokio::join!(
                         follower::follow(groups, group, local_progress, sink),
-                        rounds.run(known),
-                        confirmation::run(groups, group, local_progress, known)
+                        propagation_check.run(cluster_progress),
+                        confirmation::run(groups, group, local_progress, cluster_progress)
                     );
                 }));
             }
 
             let catching_up = WhenWoken::new(self.catch_up.run(groups, read_points, &self.local_progress));
-            tokio::join!(join_all(following), catching_up);
+            tokio::join!(join_all(group_tasks), catching_up);
         })
     }
 
     pub(crate) async fn handle_peer_request(&self, kind: Kind, call: &PeerCall) -> Result<Bytes, String> {
-        let found = GroupId(call.group).as_inbox_group().and_then(|group| self.local_progress.get_key_value(&group));
-        let (group, followed) = found.ok_or_else(|| format!("group {} is not an inbox group", call.group))?;
+        let group_entry =
+            GroupId(call.group).as_inbox_group().and_then(|group| self.local_progress.get_key_value(&group));
+        let (group, local_progress) =
+            group_entry.ok_or_else(|| format!("group {} is not an inbox group", call.group))?;
         if kind == Kind::InboxRoutes {
             return source::handle_peer_request(&self.groups, *group, &call.payload).await;
         }
-        propagation::handle_peer_request(followed, self.catch_up.incarnation(), &call.payload).await
+        propagation::handle_peer_request(local_progress, self.catch_up.incarnation(), &call.payload).await
     }
 }
 
@@ -116,8 +124,8 @@ impl InboxRouteProgress for InboxRoutes {
         }
 
         if self.catch_up.is_serving() {
-            let done = self.catch_up.wait_until_done();
-            return Some(Box::pin(async move { timeout(CATCH_UP_TIMEOUT, done).await == Ok(true) }));
+            let caught_up = self.catch_up.wait_until_done();
+            return Some(Box::pin(async move { timeout(CATCH_UP_TIMEOUT, caught_up).await == Ok(true) }));
         }
 
         if !self.groups.has_serving_format() {
@@ -127,17 +135,19 @@ impl InboxRouteProgress for InboxRoutes {
         // A drained node may still lead a group and publish wills and events. SUBACKs do not wait for it to apply route
         // changes, so it must bring its routes up to date every time it needs them.
         let groups = self.groups.clone();
-        let points = self.read_points.clone();
-        let followed = self.local_progress.clone();
-        let last = self.catch_up.incarnation();
-        Some(Box::pin(
-            async move { timeout(CATCH_UP_TIMEOUT, catch_up(&groups, &points, &followed, last)).await.is_ok() },
-        ))
+        let read_points = self.read_points.clone();
+        let local_progress = self.local_progress.clone();
+        let last_incarnation = self.catch_up.incarnation();
+        Some(Box::pin(async move {
+            timeout(CATCH_UP_TIMEOUT, catch_up(&groups, &read_points, &local_progress, last_incarnation)).await.is_ok()
+        }))
     }
 
     fn wait_until_applied(&self, group: InboxGroup, index: LogIndex) -> RoutePropagation {
-        let Some(known) = self.cluster_progress.get(&group) else { return Box::pin(std::future::ready(false)) };
-        let reached = known.wait_for_index(index);
+        let Some(cluster_progress) = self.cluster_progress.get(&group) else {
+            return Box::pin(std::future::ready(false));
+        };
+        let reached = cluster_progress.wait_for_index(index);
         Box::pin(async move { timeout(PROPAGATION_TIMEOUT, reached).await == Ok(true) })
     }
 }

@@ -22,8 +22,8 @@ impl Progress {
     /// index.
     pub(super) async fn next_target(&self) -> LogIndex {
         let reached = *self.reached.borrow();
-        let mut wanted = self.target.subscribe();
-        wanted.wait_for(|wanted| *wanted > reached).await.map_or(reached, |wanted| *wanted)
+        let mut targets = self.target.subscribe();
+        targets.wait_for(|target| *target > reached).await.map_or(reached, |target| *target)
     }
 
     /// Watches the index that the task has reached.
@@ -36,6 +36,7 @@ impl Progress {
     }
 }
 
+/// Sets `value` to `to` if that is higher. Receivers are woken only in that case.
 fn raise(value: &watch::Sender<LogIndex>, to: LogIndex) {
     value.send_if_modified(|value| std::mem::replace(value, to.max(*value)) < to);
 }

@@ -23,22 +23,26 @@ pub(super) struct PropagationCheck<'a> {
 impl PropagationCheck<'_> {
     /// Whenever a caller waits for a higher log index, confirms that all registered nodes have applied the route
     /// changes up to it. Never returns.
-    pub(super) async fn run(&self, known: &Progress) {
+    pub(super) async fn run(&self, cluster_progress: &Progress) {
         loop {
-            let index = known.next_target().await;
-            let registered = self.other_live_nodes();
-            let newcomers = async {
+            let index = cluster_progress.next_target().await;
+            let known_nodes = self.other_live_nodes();
+            let wait_for_newcomers = async {
                 // The local cluster state may lack a node that registered recently, so catch up to a read point first.
                 // A node that registers after that read point loads the routes by itself.
-                let point = read_point(self.groups, self.read_points, GroupId::CLUSTER).await;
-                let _ = self.groups.cluster().replica().watch().wait_for(|applied| applied.index >= point.0).await;
+                let read_index = read_point(self.groups, self.read_points, GroupId::CLUSTER).await;
+                let _ = self.groups.cluster().replica().watch().wait_for(|applied| applied.index >= read_index.0).await;
                 let mut newcomers = self.other_live_nodes();
-                newcomers.retain(|owner| !registered.contains(owner));
+                newcomers.retain(|owner| !known_nodes.contains(owner));
                 self.wait_for_all(&newcomers, index).await;
             };
 
-            tokio::join!(self.local_progress.wait_for_index(index), self.wait_for_all(&registered, index), newcomers);
-            known.advance(index);
+            tokio::join!(
+                self.local_progress.wait_for_index(index),
+                self.wait_for_all(&known_nodes, index),
+                wait_for_newcomers
+            );
+            cluster_progress.advance(index);
         }
     }
 
@@ -55,14 +59,14 @@ impl PropagationCheck<'_> {
     /// Waits until the node has applied the route changes up to `index`, or its incarnation is retired.
     async fn wait_for(&self, owner: Owner, index: LogIndex) {
         let cluster = self.groups.cluster().replica();
-        let retired = async {
-            let mut position = cluster.watch();
+        let until_retired = async {
+            let mut applied_position = cluster.watch();
             while cluster.read().state.is_alive(owner) {
-                let _ = position.changed().await;
+                let _ = applied_position.changed().await;
             }
         };
 
-        let followed = async {
+        let until_confirmed = async {
             while !self.request_confirmation(owner, index).await {
                 sleep(UNAVAILABLE_RETRY_DELAY).await;
             }
@@ -70,8 +74,8 @@ impl PropagationCheck<'_> {
 
         tokio::select! {
             biased;
-            () = retired => {}
-            () = followed => {}
+            () = until_retired => {}
+            () = until_confirmed => {}
         }
     }
 
@@ -83,22 +87,22 @@ impl PropagationCheck<'_> {
     }
 }
 
-/// Responds once this node has applied the route changes up to the requested index. `begun` is the latest incarnation
-/// of this process.
+/// Responds once this node has applied the route changes up to the requested index. `own_incarnation` is the latest
+/// incarnation of this process.
 pub(super) async fn handle_peer_request(
-    followed: &Progress,
-    begun: Incarnation,
+    local_progress: &Progress,
+    own_incarnation: Incarnation,
     request: &[u8],
 ) -> Result<Bytes, String> {
     let (incarnation, index): (Incarnation, LogIndex) =
         payload::decode_up_to(formats::INBOXES, request).map_err(|e| e.to_string())?;
-    if begun < incarnation {
+    if own_incarnation < incarnation {
         // Do not confirm for an incarnation that this process has not started: another process with this node id may
         // still hold its lease.
         return Err(format!("incarnation {incarnation} has not started in this process"));
     }
 
-    match timeout(CONFIRM_ATTEMPT_TIMEOUT, followed.wait_for_index(index)).await {
+    match timeout(CONFIRM_ATTEMPT_TIMEOUT, local_progress.wait_for_index(index)).await {
         Ok(true) => Ok(Bytes::new()),
         Ok(false) | Err(_) => Err(format!("route changes are not applied up to log index {index} yet")),
     }

@@ -52,35 +52,38 @@ impl RouteRequest {
 
 /// Returns the next route update after the request's cursor. Retries until a replica responds.
 pub(super) async fn read(groups: &Groups, group: InboxGroup, request: RouteRequest) -> RouteUpdate {
-    let id = GroupId::inbox_group(group);
-    let mut pause = RETRY_DELAY;
+    let group_id = GroupId::inbox_group(group);
+    let mut retry_delay = RETRY_DELAY;
     loop {
         let reply = if groups.readable_inbox_replica(group).is_some() {
             read_local_with_fallback(groups, group, &request).await.map(RouteResponse::Update)
         } else {
-            read_from_leader(groups, id, &request).await
+            read_from_leader(groups, group_id, &request).await
         };
 
         match reply {
             Some(RouteResponse::Update(update)) => return update,
-            Some(RouteResponse::Redirect(leader)) => groups.set_leader_hint(id, leader),
-            None => groups.set_leader_hint(id, None),
+            Some(RouteResponse::Redirect(leader)) => groups.set_leader_hint(group_id, leader),
+            None => groups.set_leader_hint(group_id, None),
         }
 
-        back_off(&mut pause).await;
+        back_off(&mut retry_delay).await;
     }
 }
 
 /// Reads a route update from the local replica. Falls back to the leader if the replica has not reached a log index
 /// that is known to exist, which is the only way to tell a stalled replica from an idle one.
 async fn read_local_with_fallback(groups: &Groups, group: InboxGroup, request: &RouteRequest) -> Option<RouteUpdate> {
-    let here = read_local(groups, group, request, request.long_poll_timeout()).await;
-    if here.as_ref().is_some_and(|update| request.until.is_none() || request.is_satisfied_by(update)) {
-        return here;
+    let local_update = read_local(groups, group, request, request.long_poll_timeout()).await;
+
+    // Without `until`, an empty update only means that no route has changed.
+    if local_update.as_ref().is_some_and(|update| request.until.is_none() || request.is_satisfied_by(update)) {
+        return local_update;
     }
 
-    let try_at = |to| async move {
-        match read_from_peer(groups, to, GroupId::inbox_group(group), request).await {
+    // The local replica is behind. Keep waiting for it, query the leader too, and use the first response.
+    let read_from = |peer| async move {
+        match read_from_peer(groups, peer, GroupId::inbox_group(group), request).await {
             Some(RouteResponse::Update(update)) => Ok(update),
             Some(RouteResponse::Redirect(Some(leader))) => Err(LeaderCallError::Redirect(leader)),
             Some(RouteResponse::Redirect(None)) | None => Err(LeaderCallError::Unavailable),
@@ -89,8 +92,8 @@ async fn read_local_with_fallback(groups: &Groups, group: InboxGroup, request: &
 
     tokio::select! {
         biased;
-        here = read_local(groups, group, request, request.long_poll_timeout() + RESPONSE_TIMEOUT) => here,
-        update = Box::pin(call_leader(groups, group, request.long_poll_timeout(), try_at)) => Some(update),
+        update = read_local(groups, group, request, request.long_poll_timeout() + RESPONSE_TIMEOUT) => update,
+        update = Box::pin(call_leader(groups, group, request.long_poll_timeout(), read_from)) => Some(update),
     }
 }
 
@@ -98,43 +101,58 @@ async fn read_from_leader(groups: &Groups, group: GroupId, request: &RouteReques
     read_from_peer(groups, groups.request_target(group)?, group, request).await
 }
 
-async fn read_from_peer(groups: &Groups, to: NodeId, group: GroupId, request: &RouteRequest) -> Option<RouteResponse> {
-    if to == groups.me() {
+async fn read_from_peer(
+    groups: &Groups,
+    peer: NodeId,
+    group: GroupId,
+    request: &RouteRequest,
+) -> Option<RouteResponse> {
+    if peer == groups.me() {
         return None;
     }
 
-    let within = request.long_poll_timeout() + RESPONSE_TIMEOUT;
+    let call_timeout = request.long_poll_timeout() + RESPONSE_TIMEOUT;
     let request = payload::encode_as(formats::INBOXES, request).ok()?;
-    let reply = groups.mesh().call(to, Kind::InboxRoutes as u32, group.0, 0, request.into(), within).await.ok()?;
+    let reply =
+        groups.mesh().call(peer, Kind::InboxRoutes as u32, group.0, 0, request.into(), call_timeout).await.ok()?;
     let reply = payload::decode_up_to(formats::INBOXES, &reply).ok()?;
     if matches!(reply, RouteResponse::Update(_)) {
-        groups.set_leader_hint(group, Some(to));
+        groups.set_leader_hint(group, Some(peer));
     }
 
     Some(reply)
 }
 
 /// Reads from the local replica. Returns `None` if there is none, or if it does not reach the cursor in time.
-async fn read_local(groups: &Groups, group: InboxGroup, request: &RouteRequest, wait: Duration) -> Option<RouteUpdate> {
+async fn read_local(
+    groups: &Groups,
+    group: InboxGroup,
+    request: &RouteRequest,
+    poll_timeout: Duration,
+) -> Option<RouteUpdate> {
     let replica = groups.inbox_replica(group)?.replica().clone();
-    let look = || {
+    let current_update = || {
         let applied = replica.read();
         let index = applied.index();
         (index >= request.cursor.index).then(|| RouteUpdate::read(&applied.state.state, index, &request.cursor))
     };
 
-    let mut position = replica.watch();
-    let deadline = Instant::now() + wait;
+    let mut applied_position = replica.watch();
+    let deadline = Instant::now() + poll_timeout;
     loop {
-        let update = look();
-        if update.as_ref().is_some_and(|update| request.is_satisfied_by(update))
-            || timeout_at(deadline, position.changed()).await.is_err()
-        {
+        let update = current_update();
+        if update.as_ref().is_some_and(|update| request.is_satisfied_by(update)) {
+            return update;
+        }
+
+        let has_timed_out = timeout_at(deadline, applied_position.changed()).await.is_err();
+        if has_timed_out {
             return update;
         }
     }
 }
 
+/// Serves a peer's route request if this node leads the group, and redirects the peer otherwise.
 pub(super) async fn handle_peer_request(groups: &Groups, group: InboxGroup, request: &[u8]) -> Result<Bytes, String> {
     let request = payload::decode_up_to(formats::INBOXES, request).map_err(|e| e.to_string())?;
     let leader = groups.handle(GroupId::inbox_group(group)).and_then(|handle| handle.leader());
@@ -150,32 +168,34 @@ pub(super) async fn handle_peer_request(groups: &Groups, group: InboxGroup, requ
 }
 
 /// Returns a read point that was obtained after this call started. Retries until the leader provides one.
-pub(crate) async fn read_point(groups: &Groups, points: &ReadPoints, group: GroupId) -> LogIndex {
-    let mut pause = RETRY_DELAY;
+pub(crate) async fn read_point(groups: &Groups, read_points: &ReadPoints, group: GroupId) -> LogIndex {
+    let mut retry_delay = RETRY_DELAY;
     loop {
-        match request_read_point(groups, points, group).await {
+        match request_read_point(groups, read_points, group).await {
             Some(ReadPointResult::Point { index, .. }) => return LogIndex(index),
             Some(ReadPointResult::Redirect(leader)) => groups.set_leader_hint(group, Some(leader)),
             Some(ReadPointResult::Unavailable) | None => groups.set_leader_hint(group, None),
         }
-        back_off(&mut pause).await;
+        back_off(&mut retry_delay).await;
     }
 }
 
-async fn request_read_point(groups: &Groups, points: &ReadPoints, group: GroupId) -> Option<ReadPointResult> {
-    let to = groups.request_target(group)?;
+async fn request_read_point(groups: &Groups, read_points: &ReadPoints, group: GroupId) -> Option<ReadPointResult> {
+    let target = groups.request_target(group)?;
+
+    // A voter includes its Raft term, which counts towards the quorum that confirms the leader.
     let saved_term = groups.handle(group).filter(|handle| handle.is_voter()).map(|handle| handle.saved_term());
-    let asks = [ReadPointQuery { group, saved_term }];
-    if to == groups.me() {
-        return points.resolve(to, &asks, READ_ATTEMPT_TIMEOUT).await.pop();
+    let queries = [ReadPointQuery { group, saved_term }];
+    if target == groups.me() {
+        return read_points.resolve(target, &queries, READ_ATTEMPT_TIMEOUT).await.pop();
     }
 
-    let request = Bytes::from(wire::read_point_request(&asks).encode_to_vec());
-    let reply = groups.mesh().call(to, Kind::ReadPoint as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await.ok()?;
-    wire::read_point_results(&asks, &ReadPointReply::decode(reply).ok()?).pop()
+    let request = Bytes::from(wire::read_point_request(&queries).encode_to_vec());
+    let reply = groups.mesh().call(target, Kind::ReadPoint as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await.ok()?;
+    wire::read_point_results(&queries, &ReadPointReply::decode(reply).ok()?).pop()
 }
 
-async fn back_off(pause: &mut Duration) {
-    sleep(*pause).await;
-    *pause = UNAVAILABLE_RETRY_DELAY.min(*pause * 2);
+async fn back_off(retry_delay: &mut Duration) {
+    sleep(*retry_delay).await;
+    *retry_delay = UNAVAILABLE_RETRY_DELAY.min(*retry_delay * 2);
 }

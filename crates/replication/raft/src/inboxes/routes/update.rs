@@ -44,16 +44,17 @@ struct RoutePage {
 impl RouteUpdate {
     /// Builds the update for `cursor`. The state must be applied at least up to the cursor's index.
     pub(super) fn read(state: &InboxState, applied: LogIndex, cursor: &RouteCursor) -> RouteUpdate {
-        let none = RouteChanges { through: applied, routes: Vec::new() };
-        let (changes, loading) = match changes_after(state, cursor.index) {
-            None => (none, Some(String::new())),
+        let no_changes = RouteChanges { through: applied, routes: Vec::new() };
+        let (changes, page_start) = match changes_after(state, cursor.index) {
+            // The changes after the cursor are unavailable, so a full reload starts at the first filter.
+            None => (no_changes, Some(String::new())),
             // The state machine does not see Raft's internal entries, so report the replica's applied index.
-            Some(changes) if changes.routes.is_empty() => (none, cursor.reload_after.clone()),
+            Some(changes) if changes.routes.is_empty() => (no_changes, cursor.reload_after.clone()),
             Some(changes) => (changes, cursor.reload_after.clone()),
         };
 
         // A page must not be newer than the changes, or it could lack a route whose replacement has not been sent.
-        let page = loading.filter(|_| changes.through >= state.routes_changed_at()).map(|after| {
+        let page = page_start.filter(|_| changes.through >= state.routes_changed_at()).map(|after| {
             let mut routes = state.routes(&after, ROUTES_PER_UPDATE);
             routes.truncate(count_fitting(&routes));
             RoutePage { after, routes }
@@ -70,8 +71,9 @@ impl RouteUpdate {
 /// Returns the route changes after a log index. Returns `None` if they are no longer stored, or if the changes of a
 /// single entry exceed the size limit.
 fn changes_after(state: &InboxState, after: LogIndex) -> Option<RouteChanges> {
-    let tries = [ROUTES_PER_UPDATE, 1].into_iter();
-    tries
+    // Try a full update first. If that is too large, try the changes of a single log entry.
+    let count_limits = [ROUTES_PER_UPDATE, 1].into_iter();
+    count_limits
         .map_while(|max| state.route_changes(after, max))
         .find(|found| count_fitting(&found.routes) == found.routes.len())
 }
@@ -105,17 +107,20 @@ impl FollowedRoutes {
 
         if let Some(RoutePage { after, routes: mut page }) = page {
             self.cursor.reload_after = page.last().map(|last| last.filter.clone());
-            let until = self.cursor.reload_after.as_deref();
-            let gone: Vec<Route> = self
+
+            // A known filter that lies in the page's range but is missing from the page has been removed. A route with
+            // a count of 0 deletes it from the routing table.
+            let last_filter = self.cursor.reload_after.as_deref();
+            let removed: Vec<Route> = self
                 .filters
                 .range::<str, _>((Bound::Excluded(after.as_str()), Bound::Unbounded))
                 .map(|filter| &**filter)
-                .take_while(|filter| until.is_none_or(|until| *filter <= until))
+                .take_while(|filter| last_filter.is_none_or(|last_filter| *filter <= last_filter))
                 .filter(|filter| page.binary_search_by_key(filter, |route| route.filter.as_str()).is_err())
                 .map(|filter| Route { filter: filter.to_owned(), count: 0, offline: false })
                 .collect();
 
-            page.extend(gone);
+            page.extend(removed);
             self.record_filters(&page);
             routes.append(&mut page);
         }
@@ -124,14 +129,16 @@ impl FollowedRoutes {
         routes
     }
 
+    /// During a reload, takes the removals of non-shared routes out of `routes`. After the reload, adds them back,
+    /// except for filters that have been added again.
     fn defer_removals_during_reload(&mut self, routes: &mut Vec<Route>) {
         if self.cursor.reload_after.is_some() {
             let removals = routes.extract_if(.., |route| route.count == 0 && split_shared(&route.filter).is_none());
             self.deferred_removals.extend(removals.map(|route| route.filter));
         } else {
             let deferred = std::mem::take(&mut self.deferred_removals).into_iter();
-            let gone = deferred.filter(|filter| !self.filters.contains(filter.as_str()));
-            routes.extend(gone.map(|filter| Route { filter, count: 0, offline: false }));
+            let still_absent = deferred.filter(|filter| !self.filters.contains(filter.as_str()));
+            routes.extend(still_absent.map(|filter| Route { filter, count: 0, offline: false }));
         }
     }
 
