@@ -200,7 +200,7 @@ impl Session for Publisher {
 
         let has_room = self.unacknowledged.len() + self.uncompleted.len() < UNDER_WAY_MAX;
         if holder.shared.phase() == RUN && has_room && self.published.elapsed() >= self.interval {
-            self.number = self.number + 1;
+            self.number += 1;
             self.published = Instant::now();
 
             let message = MessageLine { publisher: held.key.clone(), number: self.number.into(), qos: self.qos };

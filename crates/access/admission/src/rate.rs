@@ -398,7 +398,7 @@ mod tests {
                 let credit = limiter.credit().expect("a limit");
                 (0..threads).for_each(|_| limiter.force_charge(credit));
                 admitted = admitted + 1 + threads * credit;
-                rounds = rounds + 1;
+                rounds += 1;
             }
 
             assert_eq!((admitted, limiter.debt(), limiter.credit()), (10_000, 0.0, Some(0)), "{threads} threads");

@@ -108,7 +108,7 @@ impl LossLedger {
             tracing::warn!(cause = reason.describe(count), "acknowledged messages are being lost");
         }
 
-        details.total = details.total + count;
+        details.total += count;
         details.latest = Some(subject);
     }
 

@@ -81,7 +81,7 @@ impl Run {
                 }
 
                 ended = is_last;
-                number = number + u64::from(!is_last);
+                number += u64::from(!is_last);
                 continue;
             }
 

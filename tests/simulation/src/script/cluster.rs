@@ -236,7 +236,7 @@ impl Cluster {
     pub fn deny(&mut self, node: u64, topic: Option<&str>) {
         {
             let mut policy = self.node(node).seat().expect("the node is down").policy.lock();
-            policy.version = policy.version + 1;
+            policy.version += 1;
             policy.denied = topic.map(str::to_owned);
         }
         self.call(node, |member| async move { member.broker.access.recheck_all().await });

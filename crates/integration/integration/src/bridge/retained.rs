@@ -179,7 +179,7 @@ impl Resender<'_> {
                 }
                 RecordOutcome::Rejected(why) | RecordOutcome::Refused(why) => {
                     self.excluded.extend((!is_connected()).then(|| record.topic.clone()));
-                    refused = refused + 1;
+                    refused += 1;
                     reason = why;
                     false
                 }

@@ -67,7 +67,7 @@ impl RateLimit {
     pub(super) fn after_limit(&mut self, delivered: usize, requested: Duration) -> Duration {
         let longest = (requested / REQUESTED_DELAY_DIVISOR).clamp(LONGEST_DELAY_MIN, LONGEST_DELAY_MAX);
         self.records = delivered.max(1);
-        self.limits = self.limits + 1;
+        self.limits += 1;
         self.streak = 0;
 
         let pause = if self.is_shared() && self.limits.is_multiple_of(SHORT_PAUSE_PERIOD) {

@@ -45,7 +45,7 @@ impl Triage {
     /// Starts or continues a triage. Only a batch starts a new round, not each of its stragglers.
     pub(super) fn failed(&mut self, is_batch: bool, now: Instant) {
         if self.failed_at.replace(now).is_none() {
-            self.number = self.number + 1;
+            self.number += 1;
             self.round = 1;
             self.deliveries = 0;
         } else if is_batch {

@@ -39,7 +39,7 @@ pub fn decode_frames(spool: u64, mut offset: u64, mut bytes: &[u8]) -> Result<Sp
         match rest.split_at_checked(length) {
             Some((record, rest)) if length > 0 && checksum(spool, offset, record) == stored => {
                 frames.records.push(EncodedRecord(record.to_vec()));
-                offset = offset + (HEADER_BYTES + length) as u64;
+                offset += (HEADER_BYTES + length) as u64;
                 bytes = rest;
             }
             None if length <= RECORD_BYTES_MAX => {

@@ -37,7 +37,7 @@ fn long_filters_end_a_step_early_and_the_next_step_continues() {
         let InboxQueryResponse::FoundSubscriptions(found, resume) = response else { panic!("expected subscriptions") };
         ranking.merge(found);
         after = resume;
-        steps = steps + 1;
+        steps += 1;
     }
 
     let page = ranking.into_page();

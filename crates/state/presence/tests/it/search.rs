@@ -14,7 +14,7 @@ fn find(world: &World, search: &ClientSearch) -> (String, u64, usize) {
         let (found, resume) = world.state.clients().search(search, ranking.window(), after.as_ref());
         ranking.merge(found);
         after = resume;
-        steps = steps + 1;
+        steps += 1;
     }
 
     let page = ranking.into_page();

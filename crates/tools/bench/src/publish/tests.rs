@@ -66,7 +66,7 @@ async fn broker(loses: Option<usize>) -> LoopbackServer {
                                 let (qos, id, payload) = packet.message().unwrap();
                                 let topic = topic(&packet);
                                 let number = count.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-                                if loses.is_none_or(|loses| number % loses != 0) {
+                                if loses.is_none_or(|loses| !number.is_multiple_of(loses)) {
                                     let mut delivery = Vec::new();
                                     frames::publish(&mut delivery, &topic, qos, id, payload);
                                     for (filter, to) in subscribers.lock().unwrap().iter() {

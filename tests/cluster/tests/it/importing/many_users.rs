@@ -37,7 +37,7 @@ fn many_users_are_imported_while_the_cluster_serves() {
             let round_began = Instant::now();
             assert!(client.publish_acknowledged("load", b"x", false).unwrap() < 0x80);
             cluster.assert_online(&ALL, "steady", true);
-            rounds = rounds + 1;
+            rounds += 1;
             slowest = slowest.max(round_began.elapsed());
         }
 

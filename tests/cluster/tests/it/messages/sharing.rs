@@ -86,8 +86,8 @@ fn publish_all(publisher: &mut Connection, name: &str, numbers: std::ops::Range<
         if next < numbers.end && under_way < WINDOW {
             let id = u16::try_from(next + 1).unwrap();
             publisher.send_publish(&topic, format!("{name}-{next}").as_bytes(), 1, id).unwrap();
-            next = next + 1;
-            under_way = under_way + 1;
+            next += 1;
+            under_way += 1;
             continue;
         }
 

@@ -247,7 +247,7 @@ impl<'a> Client<'a> {
 
             will.into_iter().for_each(|(id, _)| self.record(Event::Resending(id)));
             retried = true;
-            self.node = self.node + 1;
+            self.node += 1;
             pause(RECONNECT_DELAY);
         };
 

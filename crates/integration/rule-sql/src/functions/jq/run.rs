@@ -194,7 +194,7 @@ impl Runner<'_> {
             let mut values = vec![Value::Null; choices.len()];
             for (value, choice) in values.iter_mut().zip(&choices).rev() {
                 *value = choice[combination % choice.len()].clone();
-                combination = combination / choice.len();
+                combination /= choice.len();
                 self.context.work.read(value)?;
             }
 

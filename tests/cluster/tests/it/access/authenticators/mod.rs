@@ -266,7 +266,7 @@ fn signed_otherwise(pem: &str) -> String {
     let s = &der[length(behind(first)).0..];
     let s: Vec<u8> = [vec![0; 33 - s.len()], s.to_vec()].concat();
 
-    let mut other = vec![0; 32];
+    let mut other = [0; 32];
     let mut borrowed = 0;
     for at in (0..32).rev() {
         let difference = i16::from(order[at]) - i16::from(s[at + 1]) - borrowed;
