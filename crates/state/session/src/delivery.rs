@@ -1,7 +1,7 @@
 //! A message for one client, as the session stores it until the client acknowledges it.
 
 use crate::DeliveryCharge;
-use crate::memory::message_bytes;
+use crate::memory::{DELIVERY_BYTES, message_bytes};
 use rollcall_types::{BootTime, Message, QoS};
 use std::{
     num::{NonZeroU16, NonZeroU32},
@@ -29,6 +29,8 @@ pub struct Delivery {
     /// Counts this delivery toward the node's memory use for queued messages. `None` if the delivery is not counted.
     pub memory_charge: Option<DeliveryCharge>,
 }
+
+const _: () = assert!(2 * size_of::<Delivery>() <= DELIVERY_BYTES, "a delivery must count twice its size");
 
 impl Delivery {
     /// Creates a delivery with default options. The message's expiry interval starts at `now`.

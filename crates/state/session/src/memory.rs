@@ -4,7 +4,6 @@
 //! they are dropped, so the count stays correct however a message leaves a queue. The broker sets the limit and decides
 //! which messages to track.
 
-use crate::Delivery;
 use rollcall_types::Message;
 use std::sync::{
     Arc, Weak,
@@ -13,7 +12,7 @@ use std::sync::{
 
 /// Bytes counted per delivery in addition to the message. A queue's buffer doubles when it grows, so half of it may be
 /// unused.
-const DELIVERY_BYTES: usize = 2 * size_of::<Delivery>();
+pub(crate) const DELIVERY_BYTES: usize = 176;
 
 /// Counts the bytes of queued messages on this node.
 #[derive(Debug, Default)]
