@@ -99,7 +99,7 @@ impl StreamItemHandler for StreamReceiver {
         };
 
         // A node that was fenced may resume and send a will that another node has already published in its place.
-        // `will_incarnation` is 0 unless the item is such a will.
+        // `will_incarnation` is 0 unless the item is the will of a connection that was taken over.
         if will_incarnation > 0
             && self.routes.remote.read().has_ended(from, Incarnation(will_incarnation))
             && !Mutant::FencedWillDelivered.is_on()

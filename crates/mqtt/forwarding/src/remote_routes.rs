@@ -143,8 +143,9 @@ impl RemoteRoutes {
         plan
     }
 
-    /// Selects the destination of a shared subscription, and avoids overloaded members if their loads are known. Sets
-    /// `preferred_turn` if a member is passed over.
+    /// Selects the destination of a shared subscription, and avoids overloaded members if their loads are known. A
+    /// *turn* is the number that selects among the members: a counter for round robin, and otherwise a random number.
+    /// `preferred_turn` receives it if the choice was limited to the members that have capacity.
     fn choose_by_load(
         &self,
         key: &str,

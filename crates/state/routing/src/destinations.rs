@@ -84,7 +84,7 @@ impl GroupDestinations {
 
         self.qos_1_and_2.set_member(destination, members.count, members.offline);
         match destination {
-            // QoS 0 messages are never routed to an inbox group.
+            // A shared subscription's QoS 0 messages are never routed to an inbox group.
             Destination::Inboxes(_) => {}
             // Only the QoS 0 members are connected, so the offline members are not counted.
             _ if members.offline && members.qos_0_only > 0 => self.qos_0.set(destination, members.qos_0_only),

@@ -101,12 +101,16 @@ pub(crate) struct SupersededTopics {
     topics: HashMap<String, (QoS, u64)>,
     /// The hash of each retained message that the client itself has published, and the SUBSCRIBE that it followed.
     own_messages: HashMap<u64, u64>,
+    /// True while a subscription's retained messages are being read from the store.
     is_reading: bool,
     overflowed: bool,
 }
 
 impl SupersededTopics {
-    /// A QoS 0 message may be routed before it is committed, so even a later read can return the one that it replaces.
+    /// Records a queued live message, if a read of the store could still return an older value of its topic.
+    ///
+    /// A QoS 1 or 2 message is committed before it is routed, so only a read in progress can do that. A QoS 0 message may
+    /// be routed before its commit, so a later read can too.
     pub(crate) fn insert(&mut self, message: &Message) {
         if !self.is_reading && message.qos > QoS::AtMostOnce {
             return;

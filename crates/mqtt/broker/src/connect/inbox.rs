@@ -50,7 +50,7 @@ pub(crate) struct AttachedInbox {
     pub(crate) session: Arc<ClientSession>,
     pub(crate) resumed: bool,
     is_subscribed: bool,
-    /// True if a filter is not a pattern of the client's own id, such as `devices/{id}/#`.
+    /// True if some filter has no client id pattern. `devices/{id}/#` has one.
     has_filter_without_pattern: bool,
     /// Subscriptions whose retained messages were not all delivered to an earlier connection.
     pending_retained: Vec<Subscription>,

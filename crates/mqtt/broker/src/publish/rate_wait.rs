@@ -30,6 +30,8 @@ impl Publisher {
     /// Waits for quota and charges it, for a message that [`Publisher::publish`] refused with `retry_after_ms`. The
     /// caller then passes the message to [`Publisher::publish_authorized`]. The future may be dropped at any time.
     pub async fn wait_for_quota(self: Arc<Self>, from: Arc<Connection>, retry_after_ms: u64) {
+        // The refusal came from the client's own rate limit or from the instance's quota. If the client's limit needs a
+        // wait here, it was the cause, and `retry_after_ms` says nothing about the quota.
         let mut first_wait_ms = Some(retry_after_ms);
         loop {
             let acquired = from.rate.lock().try_acquire(self.config.client_messages_per_second, self.lease.now());

@@ -80,11 +80,12 @@ impl<O: Origin> Unrouted<O> {
         self,
         commit: impl Future<Output = Result<(), PublishOutcome>> + Send + 'static,
     ) -> PublishProgress {
-        let this = Unrouted::new(&self.publisher, &self.from, &self.message);
+        // `self` goes into the publisher's queue, so the future needs its own copy to start the lookups.
+        let for_lookups = Unrouted::new(&self.publisher, &self.from, &self.message);
         let connection_end = self.connection_end();
         let commit_and_locate = async move {
             commit.await?;
-            Ok(locate_until(this.begin_lookups(), connection_end).await)
+            Ok(locate_until(for_lookups.begin_lookups(), connection_end).await)
         };
 
         // A topic that matches no pattern route needs no lookup.

@@ -91,8 +91,10 @@ impl ShareCleanup {
     }
 
     /// Deletes the sessions of deleted users from one page of a shared subscription's members. Returns `Some` once no
-    /// member is left or a member of an existing user is found, and `None` if the caller must call again.
+    /// member is left or a member of an existing user is found, and `None` if the caller must call again: a request
+    /// failed, or the whole page was deleted and more members may follow.
     async fn delete_members_of_deleted_users(&self, log: &dyn InboxLog, group: InboxGroup, filter: &str) -> Option<()> {
+        // Filters are listed only by prefix. If this filter exists, it is the first one with itself as the prefix.
         let query = Query::Filters {
             prefix: filter.to_owned(),
             after: String::new(),

@@ -9,7 +9,7 @@
 //! The retained messages follow the SUBACK (`retained/delivery.rs`).
 //!
 //! A *route* tells the other nodes which messages to forward to this node or to an inbox group. A *condition* is the
-//! `$where` expression that a message must satisfy in addition to the topic filter. Each wait is wrapped in
+//! `$where` expression that a message must satisfy in addition to the topic filter. Most waits are wrapped in
 //! `Inboxes::limit_change`, which is the timeout for one phase of a subscription change.
 
 pub(crate) mod announce;

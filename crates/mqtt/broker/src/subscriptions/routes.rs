@@ -73,9 +73,12 @@ impl Routes {
         }
     }
 
+    /// Removes a subscription from the statistics, and withdraws its route from the other nodes.
     pub(super) fn announce_removed(&self, session: &ClientSession, filter: &str, options: &SubscriptionOptions) {
         self.counts.lock().entry(options.broadcast_reason).and_modify(|count| *count = count.saturating_sub(1));
         let Some(announcer) = &self.announcer else { return };
+
+        // If QoS 1 and 2 messages reach the session through its inbox, the route to this node carries only QoS 0.
         let qos_0_only = session.reads_from_inbox(options.matched_qos());
         match folded_into(session, filter, options) {
             Some(pattern) => announcer.folded_route_removed(filter, &pattern, qos_0_only),

@@ -225,7 +225,9 @@ macro_rules! rumqttc_hears {
         // Has to be driven from here on, as the publisher has.
         let publishing = std::thread::spawn(move || publishing.iter().take_while(Result::is_ok).count());
         subscriber.subscribe(format!("{id}/#"), QoS::ExactlyOnce).unwrap();
-        let (mut lines, began) = (String::new(), Instant::now());
+
+        let mut lines = String::new();
+        let began = Instant::now();
         while lines.lines().count() < ARRIVALS {
             assert!(began.elapsed() < SOON, "{id} heard {lines}");
             let Ok(event) = subscribing.recv_timeout(Duration::from_secs(1)) else { continue };
