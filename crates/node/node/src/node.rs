@@ -142,6 +142,7 @@ impl Node {
         let readiness = Arc::new(NodeReadiness {
             health_check: log.health_check,
             components: Arc::downgrade(&parts),
+            gateway_dependencies: Arc::downgrade(&gateway_dependencies),
             mesh: OnceLock::new(),
         });
 

@@ -3,6 +3,7 @@
 
 use crate::components::Components;
 use rollcall_contracts::{Alarm, AlarmKind, LogLevel, Readiness, ReadinessReport};
+use rollcall_http_gateway::Dependencies;
 use rollcall_mesh::Mesh;
 use rollcall_operations::alarms::ReadinessAlarms;
 use std::sync::{Arc, OnceLock, Weak};
@@ -25,6 +26,8 @@ pub(crate) struct NodeReadiness {
     pub(crate) health_check: ProcessHealthCheck,
     /// Weak, because the components' alarm monitor holds this value.
     pub(crate) components: Weak<OnceLock<Components>>,
+    /// Set once the gateway serves the API.
+    pub(crate) gateway_dependencies: Weak<OnceLock<Dependencies>>,
     /// Set once the mesh has started.
     pub(crate) mesh: OnceLock<Weak<Mesh>>,
 }
@@ -34,7 +37,7 @@ impl ReadinessAlarms for NodeReadiness {
         let logging = (self.health_check)().map(|problem| Alarm::new(AlarmKind::LoggingFailed, problem));
         let mut alarms = Vec::from_iter(logging);
         match self.components.upgrade().as_deref().and_then(OnceLock::get) {
-            None => alarms.push(Alarm::new(AlarmKind::Starting, "the node is starting or joining its cluster")),
+            None => alarms.push(starting()),
             Some(parts) => {
                 let fault = || parts.member.replication.groups().write_fault().map(|fault| fault.to_string());
                 let storage = parts.store.health().err().or_else(fault);
@@ -42,6 +45,12 @@ impl ReadinessAlarms for NodeReadiness {
                 alarms.extend(parts.member.readiness_alarms());
                 alarms.extend(parts.join_readiness.not_ready_reason().map(|why| Alarm::new(AlarmKind::Joining, why)));
             }
+        }
+
+        // A pause tells the operator to use the API, for example to restore a backup. So it waits until that works.
+        let serves_api = self.gateway_dependencies.upgrade().is_some_and(|dependencies| dependencies.get().is_some());
+        if !serves_api && let Some(pause) = alarms.iter_mut().find(|alarm| alarm.kind == AlarmKind::Paused) {
+            *pause = starting();
         }
 
         // A misconfigured peer must not make a node unready that has a quorum without it.
@@ -52,6 +61,10 @@ impl ReadinessAlarms for NodeReadiness {
 
         alarms
     }
+}
+
+fn starting() -> Alarm {
+    Alarm::new(AlarmKind::Starting, "the node is starting or joining its cluster")
 }
 
 impl Readiness for NodeReadiness {
