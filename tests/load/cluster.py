@@ -95,13 +95,24 @@ class Cluster:
                 {settings}
             """ + "".join(f'listeners.{kind} = "{address}"\n' for kind, address in listeners.items())
             (self.folder / f"{name}.toml").write_text(config)
-            arguments = ["server", "--stop-with-stdin", "--config", f"{name}.toml"]
-            variables = {"LLVM_PROFILE_FILE": str(self.output / f"{name}.profraw")}
             log = self.output / f"{name}.log"
-            with log.open("w") as file:
-                process = self.spawn(arguments, variables, stdin=subprocess.PIPE, stdout=file, stderr=file)
-            self.nodes.append(Node(process, listeners, log))
+            log.unlink(missing_ok=True)
+            self.nodes.append(self.launch(listeners, log))
         self.settle()
+
+    def launch(self, listeners: dict[str, str], log: Path) -> Node:
+        """Starts the node that is named like its log."""
+        arguments = ["server", "--stop-with-stdin", "--config", f"{log.stem}.toml"]
+        variables = {"LLVM_PROFILE_FILE": str(log.with_suffix(".profraw"))}
+        with log.open("a") as file:
+            process = self.spawn(arguments, variables, stdin=subprocess.PIPE, stdout=file, stderr=file)
+        return Node(process, listeners, log)
+
+    def restart(self, node: Node) -> Node:
+        """Replaces a node that has exited with a new process on the same data."""
+        restarted = self.launch(node.listeners, node.log)
+        self.nodes[self.nodes.index(node)] = restarted
+        return restarted
 
     def settle(self) -> None:
         """Waits until all nodes are ready and leaderships have stopped moving."""
