@@ -101,6 +101,14 @@ mod tests {
     }
 
     #[test]
+    fn the_encoding_of_header_version_2_is_stable() {
+        let header = Header { has_partition_journal: true, ..adopted() };
+        let stored = [2, 0xfa, 0x32, 0x26, 0x86, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 1, 5, 3, 2, 1, 2];
+        assert_eq!(header.encode().unwrap(), stored);
+        assert_eq!(Header::decode(&stored), Ok(header));
+    }
+
+    #[test]
     fn a_reader_of_format_1_rejects_a_header_with_the_partition_journal() {
         let header = Header { has_partition_journal: true, ..adopted() };
         let stored = header.encode().unwrap();

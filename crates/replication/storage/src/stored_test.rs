@@ -181,6 +181,15 @@ fn format_1_snapshot_file_encoding_is_stable() {
     hold("snapshot-file", &metas, encode, decode);
     assert_eq!(file::file_name(Some(last)), "snapshot-00000000000000070000-00000000000000000002");
 
+    // A streamed snapshot has the same header version, with padding.
+    let padded = file::encode_padded_header(GROUP, &meta, CONTENT.len() as u64, crc32fast::hash(CONTENT)).unwrap();
+    assert_eq!(
+        hex(&padded),
+        "5243534e2e0000000104dc926c0102f0a2040101280203010203030203ac0205\
+         01020304ac0200189aebdd9203000000000000000000"
+    );
+    assert_eq!(decode(&[padded.as_slice(), CONTENT].concat()), meta);
+
     let mut file = encode(&meta);
     let length = file.len() - CONTENT.len();
     let place = ChecksumScope { domain: "rollcall snapshot", location: &300_u32.to_be_bytes() };

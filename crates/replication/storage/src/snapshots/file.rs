@@ -36,7 +36,7 @@ pub(crate) fn encode_header(group: GroupId, meta: &SnapshotMeta, content: &[u8])
 
 /// Like [`encode_header`], but the size of the result depends only on `meta`, so that its space can be reserved before
 /// the content is known.
-pub(super) fn encode_padded_header(
+pub(crate) fn encode_padded_header(
     group: GroupId,
     meta: &SnapshotMeta,
     length: u64,
