@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
+use tokio::runtime::Handle;
 
 /// The content of a snapshot. Clones share it. A file is kept open, so it stays readable after a newer snapshot has
 /// replaced it.
@@ -78,6 +79,8 @@ pub(super) struct SnapshotFile {
     pub(super) temporary: Mutex<Option<TemporaryPath>>,
     /// The store that fails if the content cannot be read.
     pub(super) health: Option<Arc<Health>>,
+    /// Declared last, so that it is dropped after `file` is closed and `temporary` is unlinked.
+    pub(super) _last_handle: BackgroundClose,
 }
 
 impl SnapshotFile {
@@ -95,6 +98,7 @@ impl SnapshotFile {
         let prefix = file::read_header(&mut opened).map_err(io)?;
         let (header, start) = file::decode_header(group, &prefix, file_bytes).map_err(damaged)?;
 
+        let last_handle = BackgroundClose::of(&opened);
         let content = SnapshotFile {
             group,
             path: path.to_owned(),
@@ -104,6 +108,7 @@ impl SnapshotFile {
             checksum: header.checksum,
             temporary: Mutex::new(None),
             health,
+            _last_handle: last_handle,
         };
         Ok((header.meta, SnapshotData(Content::File(Arc::new(content)))))
     }
@@ -135,6 +140,27 @@ impl Drop for TemporaryPath {
     }
 }
 
+/// A duplicate handle of a file, which is closed on a blocking thread. The last close of an unlinked file frees its
+/// blocks, which takes time proportional to its size, and Raft drops snapshots on the replication thread.
+pub(super) struct BackgroundClose(Option<File>);
+
+impl BackgroundClose {
+    /// If the process has no free descriptor, the file is closed wherever it is dropped.
+    pub(super) fn of(file: &File) -> BackgroundClose {
+        BackgroundClose(file.try_clone().ok())
+    }
+}
+
+impl Drop for BackgroundClose {
+    fn drop(&mut self) {
+        if let Some(file) = self.0.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn_blocking(move || drop(file));
+        }
+    }
+}
+
 struct VerifyingReader {
     source: Arc<SnapshotFile>,
     position: u64,
@@ -158,5 +184,38 @@ impl Read for VerifyingReader {
         }
 
         Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{
+        os::{fd::OwnedFd, unix::net::UnixStream},
+        sync::mpsc,
+        time::Duration,
+    };
+
+    #[test]
+    fn the_last_handle_is_closed_on_a_blocking_thread() {
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let _context = runtime.enter();
+        let (release, released) = mpsc::sync_channel::<()>(1);
+        runtime.spawn_blocking(move || released.recv());
+
+        // Unlike a file, a socket shows when its last handle is closed.
+        let (socket, mut peer) = UnixStream::pair().unwrap();
+        let file = File::from(OwnedFd::from(socket));
+        let last_handle = BackgroundClose::of(&file);
+        drop(file);
+        drop(last_handle);
+
+        peer.set_nonblocking(true).unwrap();
+        assert_eq!(peer.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+
+        peer.set_nonblocking(false).unwrap();
+        peer.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        release.send(()).unwrap();
+        assert_eq!(peer.read(&mut [0]).unwrap(), 0);
     }
 }

@@ -6,7 +6,7 @@ use crate::{
     health::Health,
     raft_types::SnapshotMeta,
     snapshots::{
-        data::{Content, SnapshotData, SnapshotFile, TemporaryPath},
+        data::{BackgroundClose, Content, SnapshotData, SnapshotFile, TemporaryPath},
         file,
     },
 };
@@ -138,6 +138,7 @@ impl UnfinishedFile {
         let written = self.file.seek(SeekFrom::Start(0)).and_then(|_| self.file.write_all(&header));
         written.map_err(|error| self.failures.record(error))?;
 
+        let last_handle = BackgroundClose::of(&self.file);
         let content = SnapshotFile {
             group,
             path: self.failures.path,
@@ -147,6 +148,7 @@ impl UnfinishedFile {
             checksum,
             temporary: Mutex::new(Some(self.temporary)),
             health: None,
+            _last_handle: last_handle,
         };
         Ok(SnapshotData(Content::File(Arc::new(content))))
     }
