@@ -357,6 +357,7 @@ pub enum InboxMaintenance {
     ExtendSessions(ExpiryExtension),
     /// Records the limits of the leader's configuration, which overrides may replace in [`Self::SetLimits`]. The group
     /// tells backends from devices by them, so that a raised limit takes no protection away. Added in storage format 10.
+    /// The first such command also switches the group to that format's limit for abandoned devices.
     SetConfiguredLimits(InboxLimits),
 }
 

@@ -113,7 +113,7 @@ impl InboxState {
         self.stored.limits
     }
 
-    /// Returns the limits without the overrides, or `None` if the cluster has never had an override.
+    /// Returns the limits without the overrides, or `None` before storage format 10.
     #[must_use]
     pub fn configured_limits(&self) -> Option<InboxLimits> {
         self.stored.configured_limits

@@ -252,6 +252,10 @@ impl Snapshot {
         self.user_limits.is_some()
     }
 
+    pub(crate) fn has_format_10(&self) -> bool {
+        self.configured_limits.is_some()
+    }
+
     pub(crate) fn set_user_limits(&mut self, revision: u64, limits: &Arc<UserLimits>) {
         if self.user_limits.as_ref().is_none_or(|(known, _)| *known < revision) {
             self.user_limits = Some((revision, limits.clone()));

@@ -13,7 +13,7 @@ use futures_util::future::{join_all, join4};
 use rollcall_cluster::Resources;
 use rollcall_contracts::WhenWoken;
 use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, USER_LIMITS_KIND};
-use rollcall_types::{InboxGroup, QueuePolicy};
+use rollcall_types::{InboxGroup, QueuePolicy, formats};
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 use tokio::{
     sync::mpsc,
@@ -22,7 +22,7 @@ use tokio::{
 
 /// The minimum time between two "over half full" warnings for the same group.
 const HALF_FULL_WARNING_INTERVAL: Duration = Duration::from_secs(300);
-/// A default limit is not lowered below this multiple of a group's usage. Queues start to be full at two fifths.
+/// A default limit is not lowered below this multiple of a group's usage. Queues can be full from two fifths on.
 const LIMIT_PER_USED_BYTE: u64 = 3;
 
 /// Runs the leader tasks whenever this replica is the leader. Returns when the replica is closed or fails.
@@ -67,7 +67,8 @@ async fn lead(
     // An override must not apply before the group knows the configured limits. The maintenance sets both, in order.
     let current_limits = || {
         let (limits, _) = wanted_limits(groups, hosted)?;
-        missing_configured_limits(groups, hosted).is_none().then_some(limits)
+        let must_wait = has_had_override(groups) && missing_configured_limits(groups, hosted).is_some();
+        (!must_wait).then_some(limits)
     };
     let entries = entries::run(hosted, term, current_limits, queue);
     join4(
@@ -140,13 +141,18 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
     steps
 }
 
-/// Returns `None` before the first override, which proves that the cluster has adopted the format of this command.
+fn has_had_override(groups: &Groups) -> bool {
+    let source = groups.config().limit_source.as_ref();
+    source.is_some_and(|source| source.revision(groups.cluster().replica.read().state.resources()) > 0)
+}
+
+/// Reads the cluster state, because [`Groups::can_write_format`] may not reflect its latest change yet.
 fn missing_configured_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxMaintenance> {
     let config = groups.config();
-    let revision = config.limit_source.as_ref()?.revision(groups.cluster().replica.read().state.resources());
+    let format = groups.cluster().replica.read().state.format_version_in_use();
     let applied = hosted.replica().read().state.state.configured_limits();
 
-    let is_missing = revision > 0 && applied != Some(config.inbox_limits);
+    let is_missing = format >= formats::LIMIT_OVERRIDES && applied != Some(config.inbox_limits);
     is_missing.then_some(InboxMaintenance::SetConfiguredLimits(config.inbox_limits))
 }
 

@@ -1,7 +1,8 @@
 //! Keeps devices that do not return from filling an inbox group, from storage format 8 on.
 //!
-//! Their sessions use the pool only until the group is two fifths full. That is above the level of the group's alarm,
-//! and by default the rest of the pool holds 200 000 messages of 1 KiB for a backend.
+//! They use the pool only until messages fill 8/15 of what the sessions leave of it, so sessions alone never restrict
+//! them. The group is then at least two fifths full, which is above the level of its alarm. The rest of the pool is
+//! for backends and other devices. Before storage format 10, the level is two fifths for any number of sessions.
 
 use crate::limits::Budget;
 use crate::parts::inbox::Inbox;
@@ -16,15 +17,24 @@ impl Budget<'_> {
     pub(crate) fn pool_bytes_for(&self, inbox: &Inbox) -> u64 {
         let pool = self.pool_bytes();
         let used = self.group_bytes();
+        let sessions = if self.stored.has_format_10() { self.session_bytes().min(pool) } else { 0 };
+
         let is_abandoned = self.stored.has_format_8()
             && used > pool / 2
             && self.is_long_offline(inbox)
-            // A queue that holds most of the group's bytes is treated as a backend's, whatever its filters.
-            && inbox.usage().1 <= used / 2
+            // A queue that holds most of the queued bytes is treated as a backend's, whatever its filters.
+            && inbox.usage().1 <= (used - sessions) / 2
             && self.has_default_limits(inbox)
             && !inbox.subscriptions.iter().any(|one| self.is_backend_subscription(inbox, one));
 
-        if is_abandoned { self.stored.limits.group_bytes / 5 * 2 } else { pool }
+        if !is_abandoned {
+            return pool;
+        }
+        if !self.stored.has_format_10() {
+            return self.stored.limits.group_bytes / 5 * 2;
+        }
+
+        sessions + (pool - sessions) / 15 * 8
     }
 
     fn is_long_offline(&self, inbox: &Inbox) -> bool {

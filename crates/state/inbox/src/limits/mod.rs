@@ -184,7 +184,11 @@ impl Budget<'_> {
     }
 
     pub(crate) fn group_bytes(&self) -> u64 {
-        self.needed.bytes() + DELIVERY_BYTES * self.needed.deliveries() + INBOX_BYTES * self.clients.len() as u64
+        self.needed.bytes() + DELIVERY_BYTES * self.needed.deliveries() + self.session_bytes()
+    }
+
+    fn session_bytes(&self) -> u64 {
+        INBOX_BYTES * self.clients.len() as u64
     }
 
     /// Returns the usage above which an inbox has only its even share of the rest.

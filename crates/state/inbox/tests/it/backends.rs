@@ -218,6 +218,67 @@ fn a_device_uses_the_whole_pool_if_it_was_online_recently_or_has_a_configured_li
     assert_eq!(after_commands(raised, 3_600_000)[0], 10);
 }
 
+/// Returns a group for up to 100 sessions, in which `cars` devices and a backend have been offline for an hour.
+fn idle_fleet(cars: usize, has_format_10: bool) -> World {
+    let mut world = world(rollcall_inbox::DEFAULT_QUEUE_BYTES, 200 << 10);
+    if has_format_10 {
+        let configured = world.state.limits();
+        world.housekeep(InboxMaintenance::SetConfiguredLimits(configured));
+    }
+
+    let cars = (0..cars).map(|number| (format!("car-{number}"), format!("command/{number}")));
+    for (name, filter) in cars.chain([("backend".to_owned(), "telemetry/#".to_owned())]) {
+        let attachment = world.attach(connection(&name, 1)).attachment;
+        world.subscribe(attachment, subscription(&filter, AtLeastOnce));
+        world.detach(attachment, 0, 86_400);
+    }
+
+    world.now = world.now.plus_ms(3_600_000);
+    world
+}
+
+/// Publishes a message that takes 1 KiB of the group, and returns true if it was queued.
+fn queues_command(world: &mut World, car: usize) -> bool {
+    world.publish(sized(&format!("command/{car}"), 1024 - 32)).inboxes > 0
+}
+
+#[test]
+fn idle_sessions_alone_restrict_an_offline_device_only_before_format_10() {
+    assert!(queues_command(&mut idle_fleet(89, true), 0));
+    assert!(!queues_command(&mut idle_fleet(89, false), 0));
+}
+
+#[test]
+fn abandoned_devices_and_a_backend_divide_the_space_that_the_sessions_leave() {
+    // The sessions take 90 of the pool's 150 KiB.
+    let mut world = idle_fleet(89, true);
+    assert_eq!((0..89).filter(|car| queues_command(&mut world, *car)).count(), 32);
+
+    world.publish_times(60, sized("telemetry", 1024 - 32));
+    assert_eq!(queued(&world, "backend"), 28);
+}
+
+#[test]
+fn a_queue_with_most_of_the_messages_uses_all_the_space_that_the_sessions_leave() {
+    let mut world = idle_fleet(89, true);
+    world.publish_times(70, sized("command/0", 1024 - 32));
+    assert_eq!(queued(&world, "car-0"), 60);
+}
+
+#[test]
+fn the_group_is_reported_as_filling_before_a_message_for_an_abandoned_device_is_dropped() {
+    for (cars, has_format_10) in [(9, false), (9, true), (49, true), (99, true)] {
+        let mut world = idle_fleet(cars, has_format_10);
+        let mut sent = 0;
+        while !world.state.fill_report(0).group.is_over_half() {
+            assert!(queues_command(&mut world, sent % cars), "{cars} devices, {sent} messages");
+            sent += 1;
+        }
+
+        assert!(queues_command(&mut world, sent % cars), "{cars} devices, after the report");
+    }
+}
+
 /// Returns a group whose default limit for each queue is overridden with a higher one.
 fn overridden_world(group_bytes: u64) -> World {
     let mut world = world(400 << 20, group_bytes);
