@@ -23,6 +23,9 @@ pub trait LimitSource: Debug + Send + Sync + 'static {
     /// can handle.
     fn retained_limits(&self, is_capped: bool) -> RetainedLimits;
 
+    /// Returns one partition's limit on the size of device identities, which follows the smallest node.
+    fn identity_bytes(&self) -> u64;
+
     /// Returns the size that the defaults are derived from.
     fn smallest_node(&self) -> NodeSize;
 

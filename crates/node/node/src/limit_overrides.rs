@@ -56,6 +56,10 @@ impl LimitSource for LeaderLimits {
         RetainedLimits { messages, bytes }
     }
 
+    fn identity_bytes(&self) -> u64 {
+        rollcall_quota::identity_bytes(self.sizes.smallest(), self.partitions)
+    }
+
     fn smallest_node(&self) -> NodeSize {
         self.sizes.smallest()
     }

@@ -7,6 +7,7 @@
 
 mod file_budget;
 mod grants;
+mod identity_size;
 mod inbox_size;
 mod keys;
 mod limits;
@@ -17,6 +18,7 @@ mod share;
 
 pub use file_budget::{FileBudget, FileCharge, SocketKind};
 pub use grants::{Grant, GrantTable, UsageReport};
+pub use identity_size::{identity_bytes, identity_shortage};
 pub use inbox_size::{INBOX_BYTES_DEFAULT_MIN, default_inbox_bytes, inbox_shortage};
 pub use keys::{LIMIT_KEYS, LimitKey, LimitScope};
 pub use limits::{

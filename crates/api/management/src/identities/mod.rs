@@ -34,7 +34,7 @@ const NOT_FOUND: Problem =
 const FULL: Problem = Problem::new(
     StatusCode::CONFLICT,
     "limit_reached",
-    "the device identities of a partition have reached their limit of 256 MiB; delete some first",
+    "the device identities of a partition have reached their limit; delete some, or enlarge the smallest node",
 );
 
 fn merge_error(client_id: &ClientId) -> String {

@@ -14,14 +14,14 @@ use rollcall_identities::{IdentityChange, IdentityCommand, IdentityOutcome};
 use rollcall_presence::{MaintenanceStep, PartitionCommand};
 use rollcall_proto::Kind;
 use rollcall_retained::RetainedCommand;
-use rollcall_types::{ClientId, GroupId, NodeId, PartitionId};
+use rollcall_types::{ClientId, GroupId, NodeId, PartitionId, formats};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 
-/// The maximum size of one partition's identities. It leaves three quarters of the largest snapshot to clients and
-/// retained messages.
-const IDENTITY_BYTES_MAX: u64 = 256 << 20;
+/// The maximum size of one partition's identities before stored format 10. It leaves three quarters of the largest
+/// snapshot that release 0.5.0 accepts to clients and retained messages.
+const CAPPED_BYTES_MAX: u64 = 256 << 20;
 
 type Changes = Vec<(ClientId, IdentityChange)>;
 
@@ -39,6 +39,14 @@ pub(super) struct IdentityWriter {
 }
 
 impl IdentityWriter {
+    /// Returns one partition's limit. The leader writes it into each log entry, so all replicas agree.
+    pub(super) fn bytes_max(&self) -> u64 {
+        match &self.groups.config().limit_source {
+            Some(source) if self.groups.can_write_format(formats::NODE_SIZES) => source.identity_bytes(),
+            _ => CAPPED_BYTES_MAX,
+        }
+    }
+
     pub(super) async fn propose(
         &self,
         partition: PartitionId,
@@ -85,7 +93,7 @@ impl IdentityWriter {
             },
             retained: RetainedCommand::default(),
             restore: None,
-            identities: Some(IdentityCommand { bytes_max: IDENTITY_BYTES_MAX, changes }),
+            identities: Some(IdentityCommand { bytes_max: self.bytes_max(), changes }),
             fleets: None,
         };
 

@@ -299,6 +299,10 @@ mod tests {
             RetainedLimits::default()
         }
 
+        fn identity_bytes(&self) -> u64 {
+            0
+        }
+
         fn smallest_node(&self) -> NodeSize {
             NodeSize::default()
         }
