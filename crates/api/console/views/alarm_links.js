@@ -75,6 +75,7 @@ const BY_NAME = {
   queue_dropping: mostDrops,
   messages_lost: (alarm) => (BY_LOSS_REASON[alarm.subject] ?? nodes)(alarm),
   retained_filling: page("retained messages", "retained"),
+  identities_filling: nodes,
   logins_failing: page("authenticators", "authenticators"),
   certificate_expiring: (alarm) => {
     // A node's own certificates are files, and the message names their setting.

@@ -61,6 +61,7 @@ pub enum AlarmKind {
     SecondClusterRisk,
     MessagesLost,
     RetainedFilling,
+    IdentitiesFilling,
     SinkDiscardingValues,
     StatusTableDiverged,
     RevocationListStale,
@@ -69,7 +70,7 @@ pub enum AlarmKind {
 }
 
 impl AlarmKind {
-    pub const ALL: [AlarmKind; 53] = [
+    pub const ALL: [AlarmKind; 54] = [
         AlarmKind::Starting,
         AlarmKind::Joining,
         AlarmKind::Paused,
@@ -119,6 +120,7 @@ impl AlarmKind {
         AlarmKind::SecondClusterRisk,
         AlarmKind::MessagesLost,
         AlarmKind::RetainedFilling,
+        AlarmKind::IdentitiesFilling,
         AlarmKind::SinkDiscardingValues,
         AlarmKind::StatusTableDiverged,
         AlarmKind::RevocationListStale,
@@ -178,6 +180,7 @@ impl AlarmKind {
             AlarmKind::SecondClusterRisk => "second_cluster_risk",
             AlarmKind::MessagesLost => "messages_lost",
             AlarmKind::RetainedFilling => "retained_filling",
+            AlarmKind::IdentitiesFilling => "identities_filling",
             AlarmKind::SinkDiscardingValues => "sink_discarding_values",
             AlarmKind::StatusTableDiverged => "status_table_diverged",
             AlarmKind::RevocationListStale => "revocation_list_stale",
@@ -230,6 +233,7 @@ impl AlarmKind {
                 | K::RevocationListStale
                 | K::MessagesLost
                 | K::RetainedFilling
+                | K::IdentitiesFilling
                 | K::SinkDiscardingValues
                 | K::StatusTableDiverged
         )

@@ -151,6 +151,12 @@ impl IdentityState {
         self.by_client.is_empty()
     }
 
+    /// Returns the size that counts against [`IdentityCommand::bytes_max`].
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Returns the oldest format version that can represent the state. It visits all identities.
     #[must_use]
     pub fn format_version(&self) -> u8 {

@@ -9,6 +9,7 @@ mod crashes;
 mod export;
 mod files;
 mod history;
+mod identities;
 mod losses;
 mod queues;
 mod retained;
@@ -36,11 +37,13 @@ use parking_lot::Mutex;
 use rollcall_cluster::FLEET_KIND;
 use rollcall_config::Config;
 use rollcall_contracts::{
-    ActiveAlarm, Alarm, AlarmKind, AlarmRecord, Alarms, ClusterAlarms, LeaseGate as _, wall_clock, wall_clock_before,
+    ActiveAlarm, Alarm, AlarmKind, AlarmRecord, Alarms, ClusterAlarms, DeviceIdentities as _, LeaseGate as _,
+    wall_clock, wall_clock_before,
 };
 use rollcall_integration::{Integration, IntegrationAlarms};
 use rollcall_mesh::Mesh;
 use rollcall_proto::Kind;
+use rollcall_quota::identity_shortage;
 use rollcall_reload::Reloader;
 use rollcall_resources::{ResourceKind as _, sso::SsoProviderKind};
 use rollcall_serving::{Incident, Member};
@@ -287,6 +290,10 @@ impl AlarmMonitor {
             let mut alarms = queues::check(&**replication.inboxes(), smallest);
             alarms.extend(losses.sample(&broker.losses, broker.admin.suspensions(), Instant::now()));
             alarms.extend(retained::alarms(&replication.retained().fill_of_led_partitions(), smallest));
+
+            let shortage = identity_shortage(smallest, replication.identities().partitions());
+            alarms.extend(identities::alarm(&replication.identities().fill_of_led_partitions(), shortage));
+
             self.sampled.lock().queues = alarms;
             sleep(SLOW_CHECK_INTERVAL).await;
         }

@@ -6,7 +6,7 @@ use rollcall_quota::retained_shortage;
 use rollcall_types::{NodeSize, PartitionId};
 
 /// Higher than the level for queues, because a half-full store is a normal, lasting state.
-const WARNING_PERCENT: u64 = 80;
+pub(super) const WARNING_PERCENT: u64 = 80;
 const LIMITS: [&str; 2] = ["retained_messages", "retained_bytes"];
 
 /// Takes each partition's usage of [`LIMITS`], and reports the fullest partition for each limit.

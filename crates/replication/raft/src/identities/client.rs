@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rollcall_contracts::{ClientIdUsage, DeviceIdentities, IdentitiesUnavailable};
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
+use rollcall_inbox::Fill;
 use rollcall_proto::Kind;
 use rollcall_types::{ClientId, Epoch, GroupId, PartitionId};
 use std::{collections::BTreeMap, sync::Arc};
@@ -51,6 +52,20 @@ impl IdentityClient {
             groups,
             counts: Default::default(),
         }
+    }
+
+    /// Returns the size and the limit of the identities in each partition that this node leads.
+    #[must_use]
+    pub fn fill_of_led_partitions(&self) -> Vec<(PartitionId, Fill)> {
+        let partitions = self.groups.hosted_partitions();
+        let limit = self.writer.bytes_max();
+
+        let led = partitions.iter().filter(|(_, hosted)| hosted.handle().is_leader());
+        led.map(|(partition, hosted)| {
+            let used = hosted.replica().read().state.identities.bytes();
+            (*partition, Fill { used, limit })
+        })
+        .collect()
     }
 
     /// Handles a peer's request locally. It is never forwarded, so it cannot loop between nodes.
