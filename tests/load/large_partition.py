@@ -164,13 +164,14 @@ class Drill:
         if self.cluster.spawn(arguments, variables, stdin=subprocess.DEVNULL).wait(STEP_TIMEOUT_S) != 0:
             raise RuntimeError(f"{node.log.stem} did not leave")
 
-    def crash(self, victim: Node, survivor: Node, limit_s: int) -> None:
+    def crash(self, victim: Node, survivor: Node) -> None:
         """Kills a node with connected devices, and measures when they are offline."""
         arguments = f"bench connect --target {victim.listeners['mqtt']} --count {CONNECTED_DEVICES} --persistent"
         devices = self.cluster.spawn([*arguments.split(), "--hold", "10m"], {}, stdout=subprocess.DEVNULL)
         pages = [range(first, first + IDS_PER_QUERY) for first in range(1, CONNECTED_DEVICES, IDS_PER_QUERY)]
         wait_until(lambda: all(self.count_online(survivor, page) == len(page) for page in pages), "devices are missing")
 
+        limit_s = FAILOVER_WITH_ELECTION_S if victim.led_groups() else FAILOVER_S
         victim.process.kill()
         killed = time.monotonic()
         wait_until(lambda: self.count_online(survivor, pages[0]) == 0, "the devices stay online", QUERY_INTERVAL_S)
@@ -199,9 +200,10 @@ class Drill:
 
         nodes.remove(leader)
         self.cluster.settle()
-        follower, survivor = (node for node in others if node is not self.leader())
+        followers = [node for node in others if node is not self.leader()]
+        follower, survivor = sorted(followers, key=lambda node: len(node.led_groups() or ()))
         with self.querying("fence", [survivor]):
-            self.crash(follower, survivor, FAILOVER_S)
+            self.crash(follower, survivor)
 
         started = time.monotonic()
         restarted = self.cluster.restart(follower)
@@ -210,7 +212,7 @@ class Drill:
 
         self.cluster.settle()
         leader = self.leader()
-        self.crash(leader, next(node for node in nodes if node is not leader), FAILOVER_WITH_ELECTION_S)
+        self.crash(leader, next(node for node in nodes if node is not leader))
 
 
 def main() -> None:
