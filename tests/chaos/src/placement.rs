@@ -36,7 +36,7 @@ pub enum Target {
 pub(crate) struct Placement {
     nodes: usize,
     voters: BTreeSet<usize>,
-    /// The replicas of each partition and its inbox group, with the preferred leader first.
+    /// The replicas of each partition and its inbox group.
     replicas: Vec<Vec<usize>>,
 }
 
@@ -67,7 +67,7 @@ impl Placement {
             Target::InboxLeader => return self.inbox_leader(cluster),
             Target::Follower => self.followers(cluster.leader()),
             Target::InboxFollower => self.neighbours(self.inbox_leader(cluster))[..REPLICAS - 1].to_vec(),
-            Target::PartitionLeader => self.replicas.iter().map(|replicas| replicas[0]).collect(),
+            Target::PartitionLeader => self.preferred_leaders(),
         };
 
         candidates[random.random_range(0..candidates.len())]
@@ -75,8 +75,8 @@ impl Placement {
 
     fn followers(&self, leader: usize) -> Vec<usize> {
         let followers = self.voters.iter().copied().filter(|node| *node != leader);
-        let (leading, others): (Vec<usize>, Vec<usize>) =
-            followers.partition(|node| self.replicas.iter().any(|replicas| replicas[0] == *node));
+        let preferred = self.preferred_leaders();
+        let (leading, others): (Vec<usize>, Vec<usize>) = followers.partition(|node| preferred.contains(node));
         if leading.is_empty() { others } else { leading }
     }
 
@@ -111,8 +111,8 @@ impl Placement {
         homes
     }
 
-    /// Inbox groups on the same nodes share the preferred leader of the first such partition.
-    fn preferred_inbox_leaders(&self) -> Vec<usize> {
+    /// Groups on the same nodes share the preferred leader of the first such partition.
+    fn preferred_leaders(&self) -> Vec<usize> {
         let mut seen = BTreeSet::new();
         let first = self.replicas.iter().filter(|replicas| seen.insert(BTreeSet::from_iter(replicas.iter().copied())));
         first.map(|replicas| replicas[0]).collect()
@@ -121,7 +121,7 @@ impl Placement {
     /// Considers only preferred leaders, because any other node soon transfers its leadership.
     fn inbox_leader(&self, cluster: &Cluster) -> usize {
         deadline::until("a node leads an inbox group", READY_WITHIN, || {
-            let preferred = self.preferred_inbox_leaders().into_iter();
+            let preferred = self.preferred_leaders().into_iter();
             let counts = preferred.map(|node| (admin::inbox_groups_led_by(cluster, node), node));
             counts.filter(|(count, _)| *count > 0).max().map(|(_, node)| node).ok_or_else(|| "none does".to_owned())
         })
@@ -133,9 +133,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn inbox_groups_on_the_same_nodes_have_one_preferred_leader() {
+    fn groups_on_the_same_nodes_have_one_preferred_leader() {
         let replicas = vec![vec![0, 1, 2], vec![1, 2, 0], vec![3, 1, 2]];
-        assert_eq!(Placement { nodes: 4, voters: (0..3).collect(), replicas }.preferred_inbox_leaders(), [0, 3]);
+        assert_eq!(Placement { nodes: 4, voters: (0..3).collect(), replicas }.preferred_leaders(), [0, 3]);
     }
 
     #[test]

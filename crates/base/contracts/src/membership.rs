@@ -30,7 +30,7 @@ pub struct MemberView {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionView {
     pub partition: PartitionId,
-    /// The nodes assigned to the partition. The first is the preferred leader.
+    /// The nodes assigned to the partition.
     pub replicas: Vec<NodeId>,
     /// The Raft group's membership does not match the placement yet.
     pub moving: bool,

@@ -115,6 +115,8 @@ pub const IDENTITY_PREVIEWS: u8 = 9;
 pub const ROLL_CALLS: u8 = 10;
 /// A node stores the logs of its partitions in the journal.
 pub const PARTITION_JOURNAL: u8 = 10;
+/// Partitions on the same nodes have the same preferred leader.
+pub const SHARED_LEADERS: u8 = 10;
 /// The number of replicas can change on a running cluster.
 pub const REPLICA_CHANGES: u8 = 10;
 /// A node can query another for the devices of several fleets together.

@@ -41,7 +41,10 @@ pub async fn bootstrap_cluster<E: From<ServeError>>(
             let replicas = replicas_of(topology, handle.id());
             let first = match handle.id().as_partition() {
                 None => topology.cluster_voters.first().copied(),
-                Some(p) => topology.placement.get(&p).and_then(|r| r.first().copied()),
+                Some(partition) => {
+                    let own = topology.placement.get(&partition).map_or(&[][..], Vec::as_slice);
+                    planner::leader_order(&topology.placement, own).first().copied()
+                }
             };
 
             if replicas.contains(&me)

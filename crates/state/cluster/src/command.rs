@@ -62,7 +62,7 @@ pub enum ClusterChange {
         /// The new 0-based position. A value past the end moves the policy to the end.
         to: u32,
     },
-    /// Assigns a partition's replicas to nodes. The first replica is the preferred leader.
+    /// Assigns a partition's replicas to nodes, in order of leader preference.
     SetPlacement {
         partition: PartitionId,
         /// The nodes must be distinct members.

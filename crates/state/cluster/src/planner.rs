@@ -8,7 +8,7 @@ use rollcall_types::{NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Places each partition on `replicas` distinct nodes, or on all nodes if there are fewer. The number of replicas per
-/// node differs by at most 1, and so does the number of preferred leaders (the first replicas).
+/// node differs by at most 1, and so does the number of first replicas, from which [`leader_order`] chooses the leaders.
 #[must_use]
 pub fn initial_placement(nodes: &[NodeId], partitions: u16, replicas: u8) -> BTreeMap<PartitionId, Vec<NodeId>> {
     let nodes: Vec<NodeId> = nodes.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
@@ -18,6 +18,15 @@ pub fn initial_placement(nodes: &[NodeId], partitions: u16, replicas: u8) -> BTr
     balance_leaders(&mut sets, nodes.len());
     let named = |set: Vec<usize>| set.into_iter().filter_map(|place| nodes.get(place).copied()).collect();
     (0..partitions).map(PartitionId).zip(sets.into_iter().map(named)).collect()
+}
+
+/// Sorts a group's replicas by leader preference. All groups on the same nodes use the order of the first partition
+/// among them, so that one leader can batch their entries into shared packets and disk syncs.
+#[must_use]
+pub fn leader_order<'a>(placement: &'a BTreeMap<PartitionId, Vec<NodeId>>, replicas: &'a [NodeId]) -> &'a [NodeId] {
+    let has_same_nodes =
+        |other: &&Vec<NodeId>| other.len() == replicas.len() && other.iter().all(|node| replicas.contains(node));
+    placement.values().find(has_same_nodes).map_or(replicas, Vec::as_slice)
 }
 
 /// Counts the replicas and leaders per node, and the partitions that each pair of nodes shares.

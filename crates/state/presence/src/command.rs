@@ -110,6 +110,22 @@ pub enum WillReport {
 }
 
 impl Operation {
+    /// Returns true if a connecting client causes this operation.
+    #[must_use]
+    pub fn is_claim(&self) -> bool {
+        matches!(
+            self,
+            Operation::Claim(_)
+                | Operation::GuardedClaim(_)
+                | Operation::SessionClaim(_)
+                | Operation::ClaimWithHistory { .. }
+                | Operation::DeferrableClaim(_)
+                | Operation::DeferrableClaimWithHistory(_)
+                | Operation::DeferrableClaimExcept { .. }
+                | Operation::AlwaysDeferrableClaim { .. }
+        )
+    }
+
     /// Returns the oldest format version that can encode this operation.
     #[must_use]
     pub fn format_version(&self) -> u8 {

@@ -42,6 +42,8 @@ pub(crate) struct Proposal {
     pub(crate) targets: BTreeSet<InboxGroup>,
     /// The oldest format version that can represent this proposal.
     pub(crate) version: u8,
+    /// True if it only connects, subscribes and disconnects clients. Messages do not wait for a commit round.
+    pub(crate) may_wait_for_round: bool,
 }
 
 impl Proposal {
@@ -83,7 +85,16 @@ impl Proposal {
             formats::INBOXES
         };
 
-        Some(Proposal { encoded, targets, version })
+        let may_wait_for_round = matches!(step, Step::Batch(batch) if batch.operations.iter().all(is_session_change));
+        Some(Proposal { encoded, targets, version, may_wait_for_round })
+    }
+}
+
+fn is_session_change(operation: &Operation) -> bool {
+    match operation {
+        Operation::Attach(_) | Operation::Detach { .. } | Operation::Subscribe(..) | Operation::Unsubscribe(..) => true,
+        Operation::CopyRetained { messages, .. } => messages.is_empty(),
+        _ => false,
     }
 }
 
@@ -129,6 +140,21 @@ impl InboxProposer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rollcall_inbox::{Attachment, Batch};
+    use rollcall_types::{Incarnation, OperationNumber, Owner};
+
+    #[test]
+    fn only_a_batch_without_deliveries_may_wait_for_a_round() {
+        let may_wait = |operations| {
+            let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
+            let step = Step::Batch(Batch { owner, number: OperationNumber(1), operations });
+            Proposal::from_step(&step).unwrap().may_wait_for_round
+        };
+        let subscribe = || Operation::Subscribe(Attachment(1), Vec::new());
+
+        assert!(may_wait(vec![subscribe()]));
+        assert!(!may_wait(vec![subscribe(), Operation::Progress(Vec::new())]));
+    }
 
     #[test]
     fn only_one_whole_step_of_a_peer_may_enter_the_log() {

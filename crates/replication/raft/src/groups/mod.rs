@@ -1,6 +1,7 @@
 //! Tracks the Raft groups on this node, the placement of all replicas, and the leader of each group.
 
 pub(crate) mod clocks;
+pub(crate) mod commit_rounds;
 pub(crate) mod confirmed_claim_ends;
 pub(crate) mod disk_watch;
 mod divergence;
@@ -33,6 +34,7 @@ use crate::{
     config::GroupsConfig,
     groups::{
         clocks::Clocks,
+        commit_rounds::CommitRounds,
         confirmed_claim_ends::ConfirmedClaimEnds,
         disk_watch::WriteFault,
         feed_demand::FeedDemands,
@@ -56,7 +58,7 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// The placement of all replicas. The first replica of a partition is its preferred leader.
+/// The placement of all replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
     /// Number of partitions, fixed for the cluster.
@@ -85,6 +87,7 @@ pub struct Groups {
     scale_out: Arc<ScaleOut>,
     pub(crate) losses: Arc<LossLedger>,
     pub(crate) feed_demands: FeedDemands,
+    pub(crate) commit_rounds: Arc<CommitRounds>,
     topology: ArcSwap<Topology>,
     leader_hints: BTreeMap<GroupId, AtomicU64>,
     round_robin_index: AtomicUsize,
@@ -144,6 +147,7 @@ impl Groups {
             adopted_format,
             scale_out: Arc::default(),
             losses: Arc::default(),
+            commit_rounds: Arc::new(CommitRounds::new()),
             feed_demands: FeedDemands::new(topology.partitions),
             topology: ArcSwap::from_pointee(topology),
             leader_hints,

@@ -1,6 +1,6 @@
 //! Accepts proposals for a Raft log on its leader. `writes/entries.rs` merges those for a partition into log entries.
 
-use crate::groups::group::GroupHandle;
+use crate::groups::{commit_rounds::CommitRounds, group::GroupHandle};
 use openraft::{
     errors::{ClientWriteError, RaftError},
     impls::ProgressResponder,
@@ -11,6 +11,7 @@ use rollcall_presence::{Batch, MaintenanceStep, Outcome};
 use rollcall_retained::{RetainedBatch, RetainedOutcome};
 use rollcall_storage::{LeaderId, TypeConfig};
 use rollcall_types::NodeId;
+use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tracing::Span;
 
@@ -29,6 +30,7 @@ pub(crate) enum ProposeResult {
 #[derive(Clone)]
 pub(crate) struct Proposer {
     pub(crate) batches: mpsc::Sender<PendingProposal>,
+    pub(crate) rounds: Arc<CommitRounds>,
 }
 
 /// A proposal and the channel to its proposer.
@@ -45,6 +47,9 @@ pub(crate) type RetainedProposeResult = Result<Vec<RetainedOutcome>, ProposeResu
 impl Proposer {
     /// Proposes a batch and waits for the result.
     pub(crate) async fn propose(&self, batch: Batch) -> ProposeResult {
+        let claims = batch.operations.iter().filter(|operation| operation.is_claim()).count();
+        let _uncommitted = self.rounds.record_claims(claims);
+
         self.submit(|reply| PendingProposal::Batch(batch, reply, trace::current_span())).await
     }
 

@@ -3,6 +3,7 @@
 
 use crate::{
     groups::{
+        commit_rounds::{CommitRounds, RoundGate},
         hosted::HostedInboxes,
         inbox_proposer::{PENDING_STEPS_MAX, PendingProposal},
         proposer::write_in_term,
@@ -23,6 +24,7 @@ use tokio::{sync::mpsc, time::Instant};
 pub(crate) async fn run(
     hosted: &HostedInboxes,
     term: u64,
+    rounds: &CommitRounds,
     current_limits: impl Fn() -> Option<InboxLimits>,
     queue: &mut mpsc::Receiver<PendingProposal>,
 ) {
@@ -33,11 +35,15 @@ pub(crate) async fn run(
     let mut must_set_limits = true;
     let mut in_flight = FuturesUnordered::new();
     let mut waiting: Vec<PendingProposal> = Vec::new();
+    let mut gate = RoundGate::new(rounds);
+
     loop {
         // A closed reply channel means that the sender timed out. That sender proposes again, so drop its proposal.
         waiting.retain(|step| !step.reply.is_closed());
 
-        while in_flight.len() < ENTRIES_IN_FLIGHT_MAX {
+        let may_wait = !waiting.is_empty() && waiting.iter().all(|step| step.proposal.may_wait_for_round);
+        let may_start = gate.try_pass(may_wait);
+        while may_start && in_flight.len() < ENTRIES_IN_FLIGHT_MAX {
             let congested = congested_groups(hosted, &waiting);
             let steps = next_steps(&mut waiting, &congested);
             if steps.is_empty() {
@@ -48,7 +54,7 @@ pub(crate) async fn run(
             in_flight.push(commit(hosted, term, limits_to_set, steps));
         }
 
-        // Wait for an entry to complete, or for new proposals.
+        // Wait for an entry to complete, for the next round, or for new proposals.
         tokio::select! {
             biased;
             // `commit` returns the latency on success and `None` on failure.
@@ -58,6 +64,7 @@ pub(crate) async fn run(
             },
             // Proposals beyond the limit are dropped, and their senders retry.
             _ = queue.recv_many(&mut waiting, PENDING_STEPS_MAX) => waiting.truncate(PENDING_STEPS_MAX),
+            () = gate.round_started() => {}
         }
     }
 }
@@ -159,6 +166,7 @@ mod tests {
             encoded: vec![0; bytes].into(),
             targets: [InboxGroup(target)].into(),
             version: formats::INBOXES,
+            may_wait_for_round: false,
         })
     }
 

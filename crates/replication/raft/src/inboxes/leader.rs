@@ -70,7 +70,7 @@ async fn lead(
         let must_wait = has_had_override(groups) && missing_configured_limits(groups, hosted).is_some();
         (!must_wait).then_some(limits)
     };
-    let entries = entries::run(hosted, term, current_limits, queue);
+    let entries = entries::run(hosted, term, &groups.commit_rounds, current_limits, queue);
     join4(
         entries,
         WhenWoken::new(relay::run(groups, group, hosted)),

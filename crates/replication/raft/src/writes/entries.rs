@@ -9,6 +9,7 @@ use crate::{
     config::{BATCHES_PER_ENTRY_MAX, BATCHES_WAITING_MAX, ENTRIES_IN_FLIGHT_MAX, ENTRY_BYTES_MAX},
     groups::{
         Groups,
+        commit_rounds::RoundGate,
         group::GroupHandle,
         proposer::{PendingProposal, ProposeResult, Proposer, RetainedProposeResult, write},
         retained_limits::retained_limits,
@@ -42,8 +43,9 @@ pub(crate) fn new_proposer(
     stop: CancellationToken,
 ) -> (Proposer, impl Future<Output = ()> + Send + 'static) {
     let (batches, queue) = mpsc::channel(BATCHES_WAITING_MAX);
+    let rounds = Arc::clone(&groups.commit_rounds);
     let writer = EntryWriter { groups, group, replica, metrics };
-    (Proposer { batches }, writer.run(stop, queue))
+    (Proposer { batches, rounds }, writer.run(stop, queue))
 }
 
 struct EntryWriter {
@@ -58,10 +60,19 @@ impl EntryWriter {
     async fn run(self, stop: CancellationToken, mut queue: mpsc::Receiver<PendingProposal>) {
         let mut in_flight: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
         let mut waiting = Vec::with_capacity(BATCHES_PER_ENTRY_MAX);
+        let mut gate = RoundGate::new(&self.groups.commit_rounds);
 
         loop {
+            // The proposals that arrived during the last wait share the next entry.
+            while waiting.len() < BATCHES_PER_ENTRY_MAX
+                && let Ok(proposal) = queue.try_recv()
+            {
+                waiting.push(proposal);
+            }
+
             // Start entries for the waiting proposals, up to the limit of entries in flight.
-            while !waiting.is_empty() && in_flight.len() < ENTRIES_IN_FLIGHT_MAX {
+            let may_start = gate.try_pass(!waiting.is_empty() && waiting.len() < BATCHES_PER_ENTRY_MAX);
+            while may_start && !waiting.is_empty() && in_flight.len() < ENTRIES_IN_FLIGHT_MAX {
                 if self.group.is_leader() {
                     in_flight.push(self.next_entry(&mut waiting));
                 } else {
@@ -69,18 +80,12 @@ impl EntryWriter {
                 }
             }
 
-            // Wait for an entry to complete or, if no proposal is left over, for new proposals.
+            // Wait for an entry to complete, for the next round or, if no proposal is left over, for new proposals.
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                Some(()) = in_flight.next(), if !in_flight.is_empty() => {
-                    // An entry has completed. The proposals that arrived meanwhile share the next one.
-                    while waiting.len() < BATCHES_PER_ENTRY_MAX
-                        && let Ok(proposal) = queue.try_recv()
-                    {
-                        waiting.push(proposal);
-                    }
-                }
+                Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
+                () = gate.round_started() => {}
                 received = queue.recv_many(&mut waiting, BATCHES_PER_ENTRY_MAX), if waiting.is_empty() => {
                     if received == 0 {
                         return;

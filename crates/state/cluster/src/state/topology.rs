@@ -1,7 +1,9 @@
 //! Answers queries about members, leases and the placement of replicas.
 
-use crate::{ClusterState, FormedCluster, InboxGroups, KnownMember, Liveness, Member, ProcessIdentity, Silence};
-use rollcall_types::{GroupId, InboxGroup, Incarnation, LogIndex, NodeId, NodeName, Owner, PartitionId};
+use crate::{
+    ClusterState, FormedCluster, InboxGroups, KnownMember, Liveness, Member, ProcessIdentity, Silence, planner,
+};
+use rollcall_types::{GroupId, InboxGroup, Incarnation, LogIndex, NodeId, NodeName, Owner, PartitionId, formats};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of voters that the cluster group needs to survive the loss of one.
@@ -143,7 +145,7 @@ impl ClusterState {
         self.liveness.processes.get(&owner.node).copied().filter(|_| self.is_alive(owner))
     }
 
-    /// Returns the replicas of each partition. The first replica is the preferred leader.
+    /// Returns the replicas of each partition. [`Self::preferred_leaders`] follows their order.
     #[must_use]
     pub fn placement(&self) -> &BTreeMap<PartitionId, Vec<NodeId>> {
         &self.placement
@@ -181,14 +183,17 @@ impl ClusterState {
         self.inbox_groups.as_ref().and_then(|inboxes| inboxes.first_voters.get(&group)).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the replicas of a partition's group or an inbox group, in order of leader preference. Inbox groups on
-    /// the same nodes use the same order, so that one leader can batch their entries into shared packets and disk
-    /// syncs.
+    /// Returns the replicas of a partition's group or an inbox group, in order of leader preference.
     #[must_use]
     pub fn preferred_leaders(&self, group: GroupId) -> &[NodeId] {
         let own = group.placement_partition().map_or(&[][..], |partition| self.replicas_of(partition));
-        let is_alike = |other: &&Vec<NodeId>| other.len() == own.len() && other.iter().all(|node| own.contains(node));
-        group.as_inbox_group().and_then(|_| self.placement().values().find(is_alike)).map_or(own, Vec::as_slice)
+
+        // A node of the previous release would transfer a partition's leadership back.
+        if group.as_partition().is_some() && self.format_version_in_use() < formats::SHARED_LEADERS {
+            return own;
+        }
+
+        planner::leader_order(self.placement(), own)
     }
 
     /// Returns true if the group's leader has not yet confirmed that its voters match the placement.

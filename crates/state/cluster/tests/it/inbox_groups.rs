@@ -3,7 +3,7 @@
 use crate::{access::Cluster, notation::directory};
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, NodeAddresses};
 use rollcall_test_stored_bytes::hold_in;
-use rollcall_types::{GroupId, InboxGroup, NodeId, NodeName, PartitionId};
+use rollcall_types::{GroupId, InboxGroup, NodeId, NodeName, PartitionId, formats};
 
 const PARTITION: PartitionId = PartitionId(0);
 const INBOXES: InboxGroup = InboxGroup(0);
@@ -63,7 +63,7 @@ fn only_initial_voters_may_bootstrap_a_log_and_only_once() {
 }
 
 #[test]
-fn inbox_groups_on_the_same_nodes_have_one_leader_and_partitions_keep_their_own() {
+fn groups_on_the_same_nodes_have_one_leader_and_partitions_join_in_format_10() {
     let mut cluster = with_second_member(Cluster::founded(3, Vec::new()));
     for (partition, replicas) in [(PartitionId(1), vec![NEW, OLD]), (PartitionId(2), vec![OLD, NEW])] {
         assert_eq!(cluster.apply(ClusterChange::SetPlacement { partition, replicas }), ClusterOutcome::Done);
@@ -71,6 +71,11 @@ fn inbox_groups_on_the_same_nodes_have_one_leader_and_partitions_keep_their_own(
     let leader = |group| cluster.state.preferred_leaders(group)[0];
     assert_eq!([0, 1, 2].map(|group| leader(GroupId::inbox_group(InboxGroup(group)))), [OLD, NEW, NEW]);
     assert_eq!([0, 1, 2].map(|partition| leader(GroupId::partition(PartitionId(partition)))), [OLD, NEW, OLD]);
+
+    cluster.apply(found());
+    cluster.apply(ClusterChange::AdoptFormat { version: formats::SHARED_LEADERS, asked: [OLD, NEW].into() });
+    let leader = |partition| cluster.state.preferred_leaders(GroupId::partition(PartitionId(partition)))[0];
+    assert_eq!([0, 1, 2].map(leader), [OLD, NEW, NEW]);
 }
 
 #[test]
