@@ -7,10 +7,10 @@
 
 use parking_lot::Mutex;
 use rollcall_cluster::{
-    ClusterChange, ClusterOutcome, ClusterState, health::INBOX_SUCCESSOR_LAG_MAX, rebalance::Layout, voters,
+    ClusterChange, ClusterOutcome, ClusterState, health::SUCCESSOR_LAG_MAX, rebalance::Layout, voters,
 };
 use rollcall_raft::{GroupHandle, ReadPointQuery, ReadPointResult, Replication};
-use rollcall_types::{NodeId, PartitionId};
+use rollcall_types::{GroupId, NodeId, PartitionId};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -171,7 +171,7 @@ impl PlacementReconciler {
     async fn try_transfer_leadership(&self, handle: &GroupHandle, to: NodeId) -> bool {
         let groups = self.replication.groups();
         let votes = handle.voter_sets().iter().all(|set| set.contains(&to));
-        let lag_max = if handle.id().as_inbox_group().is_some() { INBOX_SUCCESSOR_LAG_MAX } else { 0 };
+        let lag_max = if handle.id() == GroupId::CLUSTER { 0 } else { SUCCESSOR_LAG_MAX };
         to != groups.me() && votes && groups.mesh().is_reachable(to) && handle.transfer_leadership(to, lag_max).await
     }
 

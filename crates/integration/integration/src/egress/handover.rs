@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{Integration, failing_node::name_of, leader::RETRY_DELAY};
 use futures_util::future::join_all;
-use rollcall_cluster::health::{EgressWatch, INBOX_SUCCESSOR_LAG_MAX, ProbePacing, ProbeRound, Targets, Unreachable};
+use rollcall_cluster::health::{EgressWatch, ProbePacing, ProbeRound, SUCCESSOR_LAG_MAX, Targets, Unreachable};
 use rollcall_raft::{boot_time, next_tick};
 use rollcall_types::{InboxGroup, NodeId};
 use std::{
@@ -117,7 +117,7 @@ async fn hand_over(node: &Integration, led: &LedGroup, notice: &HandoverNotice) 
     );
 
     let transfer = async {
-        while is_leading() && !handle.transfer_leadership(notice.successor, INBOX_SUCCESSOR_LAG_MAX).await {
+        while is_leading() && !handle.transfer_leadership(notice.successor, SUCCESSOR_LAG_MAX).await {
             sleep(RETRY_DELAY).await;
         }
     };

@@ -20,6 +20,6 @@ pub use wait_timer::WaitTimer;
 /// A log has stalled if an entry has waited for longer than this.
 pub const COMMIT_WAIT_MS_MAX: u64 = 1000;
 
-/// Maximum lag, in log entries, at which a follower may be made the leader of an inbox group. It is not zero, because
-/// some entries are always in flight while messages flow.
-pub const INBOX_SUCCESSOR_LAG_MAX: u64 = 4;
+/// Maximum lag, in log entries, at which a follower may be made the leader of a partition or an inbox group. It is not
+/// zero, because some entries are always in flight under load.
+pub const SUCCESSOR_LAG_MAX: u64 = 4;
