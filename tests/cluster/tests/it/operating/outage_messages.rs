@@ -37,20 +37,20 @@ fn a_restarted_node_stays_ready_while_leaderships_move_back_to_it() {
     let partitions_led = |cluster: &Cluster, place| {
         cluster.led_by(place).map(|groups| groups.iter().filter(|group| group.contains("partition")).count())
     };
-    deadline::until("n2 leads a partition", SOON, || match partitions_led(&cluster, 1)? {
+    deadline::until("n1 leads a partition", SOON, || match partitions_led(&cluster, 0)? {
         0 => Err("it leads none".to_owned()),
         _ => Ok(()),
     });
 
-    cluster.nodes[1].terminate();
-    assert!(cluster.nodes[1].ended(SOON).success());
+    cluster.nodes[0].terminate();
+    assert!(cluster.nodes[0].ended(SOON).success());
 
-    cluster.nodes[1].kill();
-    cluster.nodes[1].start();
-    cluster.wait_node_ready(1);
-    deadline::until("n2 leads a partition again", SOON, || {
-        let ready = http::request(cluster.nodes[1].addresses.admin, "GET", "/readyz", &[])?;
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.wait_node_ready(0);
+    deadline::until("n1 leads a partition again", SOON, || {
+        let ready = http::request(cluster.nodes[0].addresses.admin, "GET", "/readyz", &[])?;
         assert_eq!(ready.status, 200, "{}", ready.text());
-        if partitions_led(&cluster, 1)? > 0 { Ok(()) } else { Err("it leads none".to_owned()) }
+        if partitions_led(&cluster, 0)? > 0 { Ok(()) } else { Err("it leads none".to_owned()) }
     });
 }

@@ -103,14 +103,14 @@ fn a_connect_and_a_query_each_form_one_trace_across_nodes() {
     let more = format!("[telemetry]\notlp_endpoint = \"http://{endpoint}\"\ntrace_one_in = 1\n");
     let cluster = Cluster::start(Options { more, ..Options::beside_others() });
 
-    // Of so many ids some belong to partitions that another node leads.
-    let _held: Vec<_> = (0..12).map(|device| cluster.connect(0, &format!("traced{device}"))).collect();
+    // The first node leads the partitions, so claims from the second cross nodes.
+    let _held: Vec<_> = (0..12).map(|device| cluster.connect(1, &format!("traced{device}"))).collect();
     let names = |way: &[Told]| way.iter().map(|span| span.name.clone()).collect::<Vec<_>>();
     let crossed = |way: &[Told]| {
         names(way) == ["commit", "answer a node", "claim", "CONNECT"]
             && way[0].node == way[1].node
-            && way[2].node == "n1"
-            && way[0].node != "n1"
+            && way[2].node == "n2"
+            && way[0].node != "n2"
     };
 
     let way =

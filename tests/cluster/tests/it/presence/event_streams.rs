@@ -247,10 +247,11 @@ fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partitio
             .collect();
 
         for round in 0..2 {
-            // It leads partitions, as every node does, and once it leads the cluster group as well.
-            let victim = if round == 0 { cluster.leader() } else { (cluster.leader() + 1) % nodes.len() };
-            let led = cluster.led_by(victim).unwrap();
-            assert!(round > 0 || !led.is_empty(), "{led:?}");
+            // It leads partitions, and in the first round usually the cluster group as well.
+            let victim = deadline::until("a node leads a partition", SOON, || {
+                let leads = |place: &usize| cluster.led_by(*place).unwrap_or_default().concat().contains("partition");
+                (0..nodes.len()).find(leads).ok_or_else(|| "none does".to_owned())
+            });
 
             more_connects(&acknowledged, 60, SOON * 3);
 

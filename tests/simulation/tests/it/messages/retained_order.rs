@@ -12,6 +12,11 @@ fn retain_old_value(c: &mut Cluster) -> Client {
     device
 }
 
+/// Partitions have different leaders only if they are on different sets of nodes.
+fn with_several_leaders() -> Setup {
+    Setup { partitions: 3, holders: 5, ..Setup::default() }
+}
+
 #[test]
 fn a_qos_0_value_follows_the_copy_that_is_on_its_way_to_the_inbox() {
     for delay_ms in [100, 1500] {
@@ -88,7 +93,7 @@ fn a_subscription_ends_with_a_value_that_was_published_before_it_and_committed_a
 #[test]
 fn a_gateways_own_filter_gets_a_will_that_was_delivered_before_it_and_committed_after_it() {
     for gateway in [Connect::clean, Connect::persistent] {
-        passes(Setup { partitions: 3, ..Setup::default() }, |c: &mut Cluster| {
+        passes(with_several_leaders(), |c: &mut Cluster| {
             c.fold(4, "sites/{id}/#");
 
             let leader_of = |name: &str| c.leader(c.partition_of(name));
@@ -270,7 +275,7 @@ fn a_subscription_gets_a_value_that_was_routed_before_it_because_its_commit_stal
 #[test]
 fn a_subscription_gets_a_will_whose_leader_stalls_or_fails_before_the_commit() {
     for fails in [false, true] {
-        passes(Setup { partitions: 3, ..Setup::default() }, |c: &mut Cluster| {
+        passes(with_several_leaders(), |c: &mut Cluster| {
             let leader = c.leader(c.partition_of("plug"));
             let mut topics = (0..50).map(|n| format!("status/{n}"));
             let topic = topics.find(|topic| c.leader(c.partition_of(topic)) != leader).unwrap();

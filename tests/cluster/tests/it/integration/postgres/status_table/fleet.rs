@@ -14,9 +14,8 @@ use std::time::Instant;
 const TEST: &str = "the status table of a fleet";
 const MESSAGES_PER_SECOND_MAX: u64 = 200;
 
-/// Spares the first node, which serves the scenario's own requests.
 fn busiest_leader(cluster: &Cluster) -> usize {
-    (1..cluster.nodes.len()).max_by_key(|place| cluster.led_by(*place).unwrap_or_default().len()).unwrap()
+    (0..cluster.nodes.len()).max_by_key(|place| cluster.led_by(*place).unwrap_or_default().len()).unwrap()
 }
 
 #[test]
@@ -43,14 +42,14 @@ fn after_the_fleet_benchmark_with_faults_the_table_equals_the_status_query() {
     let _lost = deadline::until("the node accepts a client", RECOVERY, || cluster.try_connect(killed, "lost"));
     cluster.nodes[killed].kill();
     server.restart();
-    cluster.wait_online(&[0], "lost", false, RECOVERY);
+    cluster.wait_online(&[(killed + 1) % cluster.nodes.len()], "lost", false, RECOVERY);
     cluster.start_all();
 
     let paused = busiest_leader(&cluster);
     let _witness = deadline::until("the node accepts a client", RECOVERY, || cluster.try_connect(paused, "witness"));
     cluster.nodes[paused].pause();
     pooler.restart();
-    cluster.wait_online(&[0], "witness", false, RECOVERY);
+    cluster.wait_online(&[(paused + 1) % cluster.nodes.len()], "witness", false, RECOVERY);
     cluster.nodes[paused].resume();
     cluster.wait_ready();
     let online = await_equal(&cluster, &server, |online| online.len() as u64 >= devices * 95 / 100);
