@@ -112,7 +112,12 @@ impl Certificates {
         warn_if_slow(&files.cert_file, &key.cert);
 
         let update = self.updater(index, |entry, key: &CertifiedKey| entry.key = Arc::new(key.clone()));
-        self.identity_files.push(Arc::new(identity.on_change(update)));
+        let cert_file = files.cert_file.clone();
+        let renew = move |key: &CertifiedKey| {
+            warn_if_slow(&cert_file, &key.cert);
+            update(key)
+        };
+        self.identity_files.push(Arc::new(identity.on_change(renew)));
 
         let Some(path) = files.client_ca_file.clone() else { return Ok(CertificateEntry::new(files, key, Vec::new())) };
 
