@@ -97,15 +97,18 @@ fn list(arguments: &ManagementArguments) -> Result<(), Failure> {
 
 /// Describes a queue limit that is not set, whose value depends on the kind of queue.
 fn queue_default(key: &str, limits: &Limits) -> Option<String> {
-    let queues = [limits.persistent_queue(), limits.memory_queue()];
-    let sizes = match key {
-        "client_queue_bytes" => queues.map(|queue| queue.bytes),
-        "client_queue_messages" => queues.map(|queue| queue.messages),
-        _ => return None,
-    };
+    let describe = |size| if size == 0 { "unlimited".to_owned() } else { format!("{size}") };
+    let persistent = limits.persistent_queue();
 
-    let [persistent, memory] = sizes.map(|size| if size == 0 { "unlimited".to_owned() } else { size.to_string() });
-    Some(format!("{persistent} if persistent, otherwise {memory}"))
+    match key {
+        "client_queue_bytes" => {
+            let memory = limits.memory_queue();
+            Some(format!("{} if persistent, otherwise {}", describe(persistent.bytes), describe(memory.bytes)))
+        }
+        // A queue in memory grows beyond its nominal length whenever persistent queues have no message limit.
+        "client_queue_messages" => Some(describe(persistent.messages)),
+        _ => None,
+    }
 }
 
 fn set(SetArguments { assignments, api }: &SetArguments, is_dry_run: bool) -> Result<(), Failure> {
@@ -263,6 +266,14 @@ mod tests {
     fn a_queue_limit_that_is_not_set_shows_both_defaults() {
         let shown = queue_default("client_queue_bytes", &Limits::default());
         assert_eq!(shown.as_deref(), Some("268435456 if persistent, otherwise 67108864"));
+    }
+
+    #[test]
+    fn queues_have_a_default_message_limit_only_without_a_byte_limit() {
+        let shown = |client_queue_bytes| {
+            queue_default("client_queue_messages", &Limits { client_queue_bytes, ..Limits::default() }).unwrap()
+        };
+        assert_eq!([None, Some(0)].map(shown), ["unlimited", "1000"]);
     }
 
     #[test]
