@@ -1,4 +1,4 @@
-//! Checks whether a disk that was full has enough free space for a restart.
+//! Checks whether a disk has enough free space for a restart or for a copy.
 
 use rustix::fs::{FallocateFlags, StatVfs};
 use std::{
@@ -22,6 +22,22 @@ pub(crate) fn is_sufficient(directory: &Path) -> bool {
         disk.f_bavail.saturating_mul(disk.f_frsize) >= MIN_FREE_BYTES && (disk.f_favail > 0 || disk.f_files == 0)
     };
     rustix::fs::statvfs(directory).is_ok_and(is_free) && probe_allocation(directory).is_ok()
+}
+
+/// Fails unless a copy of this size leaves as much again, and [`MIN_FREE_BYTES`], for the writes that continue beside
+/// it. Blocks on disk I/O.
+pub(crate) fn ensure_room_for_copy(directory: &Path, copy_bytes: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(directory)?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let needed = copy_bytes.saturating_mul(2).saturating_add(MIN_FREE_BYTES);
+
+    // Some file systems report no size at all.
+    if free < needed && disk.f_blocks > 0 {
+        let message = format!("the data disk has {} MiB free, and needs {} MiB", free >> 20, needed.div_ceil(1 << 20));
+        return Err(io::Error::new(io::ErrorKind::StorageFull, message));
+    }
+
+    Ok(())
 }
 
 /// Allocates a temporary file to detect user and group quotas, which `statvfs` does not report.
@@ -48,6 +64,15 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         assert!(is_sufficient(place.path()));
         assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_copy_that_the_disk_cannot_hold_is_rejected_with_both_sizes() {
+        let place = tempfile::tempdir().unwrap();
+        ensure_room_for_copy(place.path(), 1 << 20).unwrap();
+
+        let error = ensure_room_for_copy(place.path(), 1 << 60).unwrap_err().to_string();
+        assert!(error.ends_with(&format!("MiB free, and needs {} MiB", (1_u64 << 41) + 32)), "{error}");
     }
 
     #[test]

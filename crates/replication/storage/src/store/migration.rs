@@ -10,11 +10,12 @@
 
 use super::Store;
 use crate::{
+    free_space::ensure_room_for_copy,
     journal::{record::encode_entry, writer::Journal},
     log::queue::{MoveStep, Priority, Queue, WriteOp, WriteOpKind},
     log_store::LogStore,
 };
-use std::{io, sync::Arc};
+use std::{io, path::Path, sync::Arc};
 use tokio::sync::oneshot;
 
 /// The size of the entries that one commit copies. Writes of other partitions may wait for that commit.
@@ -33,7 +34,7 @@ impl Store {
     /// open the data directory afterwards. Does nothing if the move is complete. Calls must not overlap.
     ///
     /// # Errors
-    /// Fails if the store has failed or is closed, or on an I/O error. The call can be retried.
+    /// Fails if the store has failed or is closed, if the disk is nearly full, or on an I/O error. The call can be retried.
     pub async fn move_partitions_to_journal(&self) -> io::Result<()> {
         let journal = self.enable_partition_journal().await?;
 
@@ -43,7 +44,7 @@ impl Store {
         for id in partitions {
             let log = self.log(&mut self.state.lock(), id);
             if let Some(log) = log {
-                log.move_to(&journal).await?;
+                log.move_to(&journal, self.directory.path()).await?;
             }
         }
 
@@ -70,10 +71,17 @@ impl Store {
 }
 
 impl LogStore {
-    async fn move_to(&self, journal: &Arc<Journal>) -> io::Result<()> {
+    async fn move_to(&self, journal: &Arc<Journal>, directory: &Path) -> io::Result<()> {
         let is_moved = self.group.tree().is_none() || self.group.writer_state().is_retired;
         if is_moved {
             return Ok(());
+        }
+
+        // All nodes move at the same time, so a copy that filled the disk could stop the whole cluster.
+        if self.journal().is_none() {
+            let copy_bytes = self.copy_bytes().await?;
+            let directory = directory.to_owned();
+            tokio::task::spawn_blocking(move || ensure_room_for_copy(&directory, copy_bytes)).await??;
         }
 
         // The second pass copies what was appended during the first, which keeps the pause short.
@@ -92,6 +100,25 @@ impl LogStore {
         self.retire().await?;
         tracing::info!(group = %self.group.id, "moved the log to the journal");
         Ok(())
+    }
+
+    /// Returns the size that the log's entries will have in the journal.
+    async fn copy_bytes(&self) -> io::Result<u64> {
+        let end = self.group.view().extent.end();
+        let mut next_index = 0;
+        let mut bytes = 0;
+
+        while next_index < end {
+            let entries = self.read(next_index..end, Some(COPY_STEP_BYTES)).await?;
+            let Some(last) = entries.last() else { break };
+            next_index = last.log_id.index + 1;
+
+            for entry in &entries {
+                bytes += encode_entry(self.group.id, entry).map_err(io::Error::other)?.bytes as u64;
+            }
+        }
+
+        Ok(bytes)
     }
 
     /// Copies the entries that the journal lacks, up to the current end of the log.
