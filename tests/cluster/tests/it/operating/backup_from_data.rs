@@ -184,6 +184,13 @@ fn a_damaged_directory_gives_its_readable_part_and_another_one_fills_the_gap() {
     cluster.nodes[2].kill();
     publish(&cluster, 0, "queued", 1, 0..10);
     cluster.connect(0, "last").publish_acknowledged("queued", b"10          ", false).unwrap();
+
+    // A leader writes entries of its own after the acknowledgement. The follower needs time to store those too.
+    cluster.nodes[0].kill();
+    deadline::until("n2 has lost its quorum", TIMEOUT, || match cluster.ask(1, "last") {
+        Ok(_) => Err("it still answers".to_owned()),
+        Err(_) => Ok(()),
+    });
     kill_all(&mut cluster);
 
     let damaged = cluster.data_dir(0);
