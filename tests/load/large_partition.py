@@ -114,8 +114,8 @@ class Drill:
     def create_sessions(self, node: Node) -> None:
         for first in range(1, self.devices + 1, SESSIONS_PER_RUN):
             count = min(SESSIONS_PER_RUN, self.devices + 1 - first)
-            target = node.listeners["mqtt"]
-            self.cluster.bench(f"sessions subscribe --target {target} --id-start {first} --count {count} --inflight 500")
+            ids = f"--id-start {first} --count {count}"
+            self.cluster.bench(f"sessions subscribe --target {node.listeners['mqtt']} {ids} --inflight 500")
 
     def retain_statuses(self, node: Node, is_done: Callable[[], bool]) -> None:
         """Publishes each device's retained status once, or until `is_done` returns true."""
