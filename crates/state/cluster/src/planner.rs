@@ -79,7 +79,7 @@ impl PlacementLoad {
     }
 }
 
-/// Reassigns preferred leaders until no node leads at least two more partitions than another. Each change follows a
+/// Reorders replicas until no node is first in at least two more partitions than another. Each change follows a
 /// chain in which every node passes one leadership to the next node. If the replicas are balanced, such an assignment
 /// always exists and this method finds it: when no chain remains, the sum of squared leader counts is minimal.
 fn balance_leaders(sets: &mut [Vec<usize>], nodes: usize) {

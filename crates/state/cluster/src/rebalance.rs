@@ -7,7 +7,7 @@
 //! 2. Add missing replicas, and remove surplus ones.
 //! 3. Spread replicas over zones.
 //! 4. Balance the replicas per node, without putting more replicas into one zone.
-//! 5. Balance the preferred leaders, which moves no data.
+//! 5. Balance the first replicas, from which [`planner::leader_order`] chooses the leaders. This moves no data.
 //!
 //! Repeated planning terminates: each step removes a replica from a leaving node, brings a partition closer to the
 //! replication factor, or lowers (pairs of replicas that share a zone, sum of squared loads, sum of squared leader
@@ -142,7 +142,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Picks the replica to remove from a partition that has too many. A replica that is down or out of sync goes
-    /// first, so that the rest keep their quorum. Then zones and load decide, and the preferred leader stays if it can.
+    /// first, so that the rest keep their quorum. Then zones and load decide, and the first replica stays if it can.
     fn surplus_replica(&self, partition: PartitionId, replicas: &[NodeId]) -> Option<NodeId> {
         if replicas.len() <= usize::from(self.replication_factor) {
             return None;
@@ -167,7 +167,7 @@ impl<'a> Layout<'a> {
                 return None;
             }
 
-            // Try the last replica first, so that the preferred leader moves only if necessary.
+            // Try the last replica first, so that the first one moves only if necessary.
             (0..replicas.len()).rev().find_map(|place| {
                 let mut next = replicas.clone();
                 next.remove(place);
@@ -192,7 +192,7 @@ impl<'a> Layout<'a> {
         givers.sort_by_key(|node| (Reverse(self.replica_count(*node)), *node));
         for to in &receivers {
             for from in givers.iter().filter(|from| self.replica_count(**from) >= self.replica_count(*to) + 2) {
-                // Prefer to move a replica that is not its partition's preferred leader.
+                // Prefer to move a replica that is not its partition's first.
                 let movable = self.stable_partitions().filter_map(|(partition, replicas)| {
                     let place = replicas.iter().position(|node| node == from)?;
                     let mut next = replicas.clone();

@@ -34,7 +34,8 @@ impl Store {
     /// open the data directory afterwards. Does nothing if the move is complete. Calls must not overlap.
     ///
     /// # Errors
-    /// Fails if the store has failed or is closed, if the disk is nearly full, or on an I/O error. The call can be retried.
+    /// Fails if the store has failed or is closed, if the disk is nearly full, or on an I/O error. The call can be
+    /// retried.
     pub async fn move_partitions_to_journal(&self) -> io::Result<()> {
         let journal = self.enable_partition_journal().await?;
 
