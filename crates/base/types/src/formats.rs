@@ -135,3 +135,7 @@ pub const CLIENT_ID_RULES: u8 = 10;
 pub const IDENTITY_USERNAMES: u8 = 10;
 /// Alerts have details, and a rule can group by a label or include the devices that have never connected.
 pub const ALERT_DETAILS: u8 = 10;
+
+// Release 0.7.0
+/// An allow policy takes the default policy from the clients that it names.
+pub const CONFINING_POLICIES: u8 = 11;

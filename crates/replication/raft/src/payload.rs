@@ -15,10 +15,10 @@ pub const PARTITION_FORMAT_VERSION: u8 = 10;
 /// The newest version of partition commands, their batches and their outcomes. Each is written with the oldest version
 /// that can represent it ([`rollcall_presence::PartitionCommand::format_version`]), so the original commands keep
 /// version 1.
-pub const COMMAND_FORMAT_VERSION: u8 = 10;
+pub const COMMAND_FORMAT_VERSION: u8 = 11;
 /// The newest version of the cluster group's commands, outcomes and snapshots. Each is written with the oldest version
 /// that can represent it.
-pub const CLUSTER_FORMAT_VERSION: u8 = 10;
+pub const CLUSTER_FORMAT_VERSION: u8 = 11;
 
 /// The newest version of the backups of inbox groups, and of their snapshots while no limit was ever overridden.
 pub const NEWEST_INBOX_FORMAT_VERSION: u8 = 8;
