@@ -30,10 +30,8 @@ pub fn rollcall_before() -> Option<PathBuf> {
 }
 
 fn beside_this_test() -> PathBuf {
-    // target/<profile>/deps/scenarios-<hash>, or target/<profile>/<program>
     let this = std::env::current_exe().expect("the path of this test program");
-    let folder = this.parent().expect("a program lies in a folder");
-    let profile_dir = if folder.ends_with("deps") { folder.parent().expect("deps lies in a folder") } else { folder };
+    let profile_dir = profile_dir(&this);
     let path = profile_dir.join("rollcall");
     if !path.is_file() {
         build(profile_dir);
@@ -42,6 +40,13 @@ fn beside_this_test() -> PathBuf {
 
     warn_if_older_than_the_sources(&path);
     path
+}
+
+/// Returns `target/<profile>` for a program in it, or for a test in `target/<profile>/build/<package>/<hash>/out`.
+fn profile_dir(program: &Path) -> &Path {
+    let folder = program.parent().expect("a program lies in a folder");
+    let build_dir = folder.ancestors().nth(3).filter(|above| folder.ends_with("out") && above.ends_with("build"));
+    build_dir.and_then(Path::parent).unwrap_or(folder)
 }
 
 fn build(profile_dir: &Path) {

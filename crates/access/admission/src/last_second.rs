@@ -33,7 +33,7 @@ impl SlidingWindow {
         };
 
         let place = usize::try_from(now).unwrap_or_default() % SLOT_COUNT;
-        let _before = self.slots[place].fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent);
+        let _before = self.slots[place].try_update(Ordering::Relaxed, Ordering::Relaxed, spent);
     }
 
     pub(crate) fn spent(&self) -> u64 {

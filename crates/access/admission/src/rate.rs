@@ -299,7 +299,7 @@ impl Bucket {
         self.last_remaining.store(0, Ordering::Relaxed);
         let time = (units / f64::from(self.per_second.get()) * 1e9) as u64;
         let longer = |until: u64| Some(until.max(now).saturating_add(time));
-        let _before = self.debt_until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, longer);
+        let _before = self.debt_until.try_update(Ordering::Relaxed, Ordering::Relaxed, longer);
     }
 
     fn debt(&self, now: u64) -> f64 {

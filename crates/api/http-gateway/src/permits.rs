@@ -31,7 +31,7 @@ impl Permits {
     /// Acquires all `count` permits, or none.
     pub fn try_acquire_many(&self, count: usize) -> Option<Permit> {
         let more = |taken: usize| taken.checked_add(count).filter(|taken| *taken <= self.capacity);
-        self.in_use.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more).ok()?;
+        self.in_use.try_update(Ordering::SeqCst, Ordering::SeqCst, more).ok()?;
         Some(Permit { in_use: Arc::clone(&self.in_use), count })
     }
 }

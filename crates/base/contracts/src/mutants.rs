@@ -183,6 +183,7 @@ impl Mutant {
     /// Returns true if this mutant is enabled for the process or the current thread.
     #[inline]
     #[must_use]
+    #[allow(clippy::needless_bool, reason = "each check depends on a feature")]
     pub fn is_on(self) -> bool {
         #[cfg(feature = "simulation")]
         if SIMULATED.get() == Some(self) {

@@ -110,8 +110,8 @@ fn replace(cluster: &mut Cluster, place: usize, program: Option<&Path>, kept: &m
     let kept_topic = format!("upgrade/kept/{place}");
     publish(cluster, place, &kept_topic, std::iter::once(step.to_string()), true);
     kept.retained.insert(kept_topic, step.to_string());
-    for place in 0..cluster.nodes.len() {
-        let mut newcomer = load::connected(cluster.nodes[place].addresses.mqtt, "newcomer").unwrap();
+    for (place, node) in cluster.nodes.iter().enumerate() {
+        let mut newcomer = load::connected(node.addresses.mqtt, "newcomer").unwrap();
         // A node may begin to send before its SUBACK.
         let before = newcomer.subscribe_at("upgrade/kept/+", 1).unwrap();
         let mut got: BTreeMap<_, _> =

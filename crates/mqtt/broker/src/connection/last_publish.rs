@@ -26,9 +26,8 @@ impl LastPublish {
     /// atomic step awaits the next one, so that it cannot be missed.
     pub(crate) fn read(&self, recent: BootTime) -> (BootTime, bool) {
         let is_quiet = |bits: u64| bits & HAS_PUBLISHED == 0 || (bits >> FLAG_BITS) <= recent.0;
-        let (Ok(bits) | Err(bits)) = self
-            .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |bits| is_quiet(bits).then_some(bits | IS_AWAITED));
+        let (Ok(bits) | Err(bits)) =
+            self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |bits| is_quiet(bits).then_some(bits | IS_AWAITED));
         (BootTime(bits >> FLAG_BITS), bits & HAS_PUBLISHED != 0)
     }
 }

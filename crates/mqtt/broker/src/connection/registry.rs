@@ -178,7 +178,7 @@ impl Registry {
         if slot.connection.is_none() {
             let increment_below_max = |online: usize| if online < connections_max { Some(online + 1) } else { None };
             self.online
-                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, increment_below_max)
+                .try_update(Ordering::SeqCst, Ordering::SeqCst, increment_below_max)
                 .map_err(|_| RegisterError::LimitReached)?;
         }
 

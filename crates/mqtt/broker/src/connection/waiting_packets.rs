@@ -31,7 +31,7 @@ impl WaitingPackets {
 
     /// Returns true once for each confirmation. Otherwise the caller must wake the task and call again.
     pub(crate) fn check_socket(&self) -> bool {
-        let previous = self.socket_check.fetch_update(SeqCst, SeqCst, |state| match state {
+        let previous = self.socket_check.try_update(SeqCst, SeqCst, |state| match state {
             READING => Some(REQUESTED),
             CONFIRMED => Some(READING),
             _ => None,

@@ -121,7 +121,7 @@ fn limits(
     let payload = number(broker, "message_size_limit", 1..=packet, report)?.filter(|bytes| *bytes > 0);
 
     // One listener without a limit leaves the total without one.
-    let mut connections = Some(0).filter(|_| !listeners.imported.is_empty());
+    let mut connections = (!listeners.imported.is_empty()).then_some(0);
     for listener in &listeners.imported {
         let own = number(&listener.settings, "max_connections", UP_TO_32_BITS, report)?.filter(|limit| *limit > 0);
         connections = connections.zip(own).map(|(total, own)| total + own);

@@ -41,7 +41,8 @@ pub(super) fn find(name: &str, arguments: usize) -> Option<Builtin> {
         ("_slice", 3) => |_, _, all| slice(&all[0], &all[1], &all[2]),
         ("_range", 3) => |context, _, all| range(context, float(&all[0])?, float(&all[1])?, float(&all[2])?),
         ("_object", _) => |_, _, all| {
-            let fields = all.chunks_exact(2).map(|pair| Ok((string(&pair[0])?.to_owned(), pair[1].clone())));
+            let (pairs, _) = all.as_chunks::<2>();
+            let fields = pairs.iter().map(|[key, value]| Ok((string(key)?.to_owned(), value.clone())));
             fields.collect::<Evaluated<Object>>().map(Value::from)
         },
         ("_interpolate", _) => |context, _, all| {

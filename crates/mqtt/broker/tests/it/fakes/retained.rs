@@ -82,7 +82,7 @@ impl RetainedStore for FakeRetained {
 
     async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError> {
         let fails = |left: usize| left.checked_sub(1);
-        if self.failures.fetch_update(Ordering::SeqCst, Ordering::SeqCst, fails).is_ok() {
+        if self.failures.try_update(Ordering::SeqCst, Ordering::SeqCst, fails).is_ok() {
             return Err(RetainedReadError::NoQuorum);
         }
 
