@@ -3,8 +3,8 @@
 #   docker build -t rollcall .
 #
 # You can override both base images, for example to use a mirror or local images:
-#   docker build --build-arg BUILD_IMAGE=registry.example/rust:1-bookworm --build-arg RUNTIME_IMAGE=… -t rollcall .
-ARG BUILD_IMAGE=rust:1-bookworm
+#   docker build --build-arg BUILD_IMAGE=registry.example/rust:1.100-bookworm --build-arg RUNTIME_IMAGE=… -t rollcall .
+ARG BUILD_IMAGE=rust:1.100-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build

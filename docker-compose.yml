@@ -46,7 +46,7 @@ services:
     build:
       context: .
       args:
-        BUILD_IMAGE: ${BUILD_IMAGE:-rust:1-bookworm}
+        BUILD_IMAGE: ${BUILD_IMAGE:-rust:1.100-bookworm}
         RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
         PGO: ${PGO:-0}
     environment:

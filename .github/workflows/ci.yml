@@ -19,7 +19,7 @@ jobs:
         stage: [checks, test, scenarios]
     # .ci/run needs Debian's packages, and root with network namespaces and loop devices.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
@@ -27,11 +27,34 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "25"
+      # Debian's own GCC and Python are older.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: tools
+          create-args: gcc_impl_linux-64=16 python=3.15
+          micromamba-root-path: /opt/conda
+          init-shell: none
+      - name: Select GCC, Python and Maven
+        shell: bash
+        run: |
+          tools=/opt/conda/envs/tools/bin
+          mkdir -p /opt/tools/bin
+          # The sysroot makes GCC use Debian's headers and libraries.
+          printf '#!/bin/sh\nexec %s --sysroot=/ "$@"\n' "$tools/x86_64-conda-linux-gnu-gcc" >/opt/tools/bin/cc
+          chmod +x /opt/tools/bin/cc
+          ln -s "$tools/python3" /opt/tools/bin/
+          curl --fail --silent --show-error https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/3.10.3/apache-maven-3.10.3-bin.tar.gz |
+            tar --extract --gzip --directory /opt/tools --strip-components 1
+          echo /opt/tools/bin >>"$GITHUB_PATH"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
       - uses: actions/cache@v6
@@ -56,7 +79,10 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup default 1.95.0
+      - run: rustup default 1.100.1
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - run: cargo xtask demo --once
       - run: cargo xtask release --binary target/debug/rollcall
       - run: cargo xtask test

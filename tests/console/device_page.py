@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 LABEL = "<img src=x> Oslo"
 
 
-def shows_and_decommissions_a_device(t: "Context") -> None:
+def shows_and_decommissions_a_device(t: Context) -> None:
     browser = t.browser
     identity = {"keyless": True, "username": "kiosk", "properties": [{"name": "site", "value": LABEL}]}
     t.call("PUT", "users/kiosk", {"password": PASSWORD})

@@ -30,7 +30,7 @@ def creates_a_fleet(t):
     browser.shows(".figures", "Online\n3\nOffline\n1\n")
 
 
-def takes_a_roll_call(t: "Context") -> None:
+def takes_a_roll_call(t: Context) -> None:
     browser = t.browser
     for client_id, site in ("pump-0", "oslo"), ("pump-new", "<b>bergen</b>"):
         labels = [{"name": "site", "value": site}]
@@ -106,7 +106,7 @@ def retires_a_device(t):
         pump.disconnect()
 
 
-def sends_alerts_to_a_webhook(t: "Context") -> None:
+def sends_alerts_to_a_webhook(t: Context) -> None:
     browser = t.browser
     browser.go("alerts")
     browser.click("Create alert rule")
@@ -132,7 +132,7 @@ def sends_alerts_to_a_webhook(t: "Context") -> None:
     assert all(sink["name"] != "valve-down" for sink in t.call("GET", "sinks")["items"])
 
 
-def alerts_by_site_and_keeps_past_alerts(t: "Context") -> None:
+def alerts_by_site_and_keeps_past_alerts(t: Context) -> None:
     browser = t.browser
     site = "<img src=x> & Sons"
     t.call("PUT", "device-identities/gate-1", {"keyless": True, "properties": [{"name": "site", "value": site}]})

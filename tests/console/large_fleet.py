@@ -68,7 +68,7 @@ def trucks(nodes: list[Node]) -> Iterator[None]:
             process.kill()
 
 
-def shows_exact_totals(t: "Context") -> None:
+def shows_exact_totals(t: Context) -> None:
     browser = t.browser
     browser.click("trucks", "#fleets")
     browser.shows(".figures", f"Online\n{ONLINE:,}\nOffline\n{OFFLINE:,}\n")
@@ -95,7 +95,7 @@ def shows_exact_totals(t: "Context") -> None:
         awaited(f"{route} has {total}", lambda total=total: browser.text(".total").startswith(total))
 
 
-def tours_every_page(t: "Context", node: Node) -> None:
+def tours_every_page(t: Context, node: Node) -> None:
     browser, dispatcher = t.browser, Device("dispatcher", node)
     for number in range(1, 61):
         dispatcher.publish(f"trucks/truck-{number:05}/route", '{"stops":12}', retain=True)
@@ -113,7 +113,7 @@ def tours_every_page(t: "Context", node: Node) -> None:
     dispatcher.disconnect()
 
 
-def shows_a_large_fleet(t: "Context") -> None:
+def shows_a_large_fleet(t: Context) -> None:
     folder = t.folder / "large"
     folder.mkdir()
     with Nodes(t.nodes[0].program, folder, limits="") as nodes, trucks(nodes.all):

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from console_test import Context
 
 
-def shows_resources_and_configuration(t: "Context") -> None:
+def shows_resources_and_configuration(t: Context) -> None:
     browser = t.browser
     browser.go("cluster")
     browser.shows("#resources [data-label=Version]", t.call("GET", "cluster")["version"])
@@ -30,7 +30,7 @@ def shows_resources_and_configuration(t: "Context") -> None:
     browser.shows("tbody", '"n3"')
 
 
-def remembers_a_crashed_node(t: "Context") -> None:
+def remembers_a_crashed_node(t: Context) -> None:
     browser, node = t.browser, t.nodes[2]
     awaited("n3 has a history", lambda: t.call("GET", "stats?node=n3")["history"])
     node.kill()

@@ -9,7 +9,7 @@ HEADER = "Client ID;Password;Site;Remarks;SIM PIN\r\n"
 ROWS = "".join(f"scale-{n};secret-{n};<img src=x>;in the cellar;1234\r\n" for n in range(3))
 
 
-def choose(t: "Context", text: str) -> None:
+def choose(t: Context, text: str) -> None:
     path = t.folder / "scales.csv"
     path.write_text(text, encoding="utf-16")
     field = t.browser.one("[name=sheet]")
@@ -18,7 +18,7 @@ def choose(t: "Context", text: str) -> None:
     field.send_keys(str(path))
 
 
-def imports_a_sheet(t: "Context") -> None:
+def imports_a_sheet(t: Context) -> None:
     browser = t.browser
     browser.go("devices/import")
     browser.fill("main", fleet="scales")

@@ -21,7 +21,7 @@ RESOURCES = {
 }
 
 
-def starts_with_the_import_without_fleets(t: "Context") -> None:
+def starts_with_the_import_without_fleets(t: Context) -> None:
     t.browser.go("overview")
     t.browser.shows("#idle", "status queries")
     assert "Status queries per second" not in t.browser.text("main")
@@ -29,7 +29,7 @@ def starts_with_the_import_without_fleets(t: "Context") -> None:
     t.browser.shows("h1", "Import")
 
 
-def leads_with_the_devices(t: "Context") -> None:
+def leads_with_the_devices(t: Context) -> None:
     browser = t.browser
     for client_id, site in SITES.items():
         body = {"keyless": True, "properties": [{"name": "site", "value": site}]}
@@ -50,7 +50,7 @@ def leads_with_the_devices(t: "Context") -> None:
     t.checks.view("overview-devices")
 
 
-def suggests_devices_fleets_and_pages(t: "Context") -> None:
+def suggests_devices_fleets_and_pages(t: Context) -> None:
     browser = t.browser
     browser.keys("/", "lamp")
     for text in "lamp-1\nOnline", "lamp-3\nOffline", "lamp-4\nDevice", "lamps\nFleet":
@@ -70,7 +70,7 @@ def suggests_devices_fleets_and_pages(t: "Context") -> None:
         lamp.disconnect()
 
 
-def sets_up_single_sign_on(t: "Context") -> None:
+def sets_up_single_sign_on(t: Context) -> None:
     browser = t.browser
     browser.go("single-sign-on")
     browser.click("Create identity provider")
@@ -87,7 +87,7 @@ def sets_up_single_sign_on(t: "Context") -> None:
     browser.submit("Delete")
 
 
-def shares_the_sign_in_with_a_new_tab(t: "Context") -> None:
+def shares_the_sign_in_with_a_new_tab(t: Context) -> None:
     browser, driver = t.browser, t.browser.driver
     first = driver.current_window_handle
     t.call("PUT", "users/tabs", {"password": PASSWORD, "role": "viewer"})

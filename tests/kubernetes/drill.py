@@ -80,7 +80,7 @@ class Drill:
         awaited(f"{client} is connected", lambda: self.fleet.devices[client].is_served_since(0))
         return client
 
-    def run(self, step: Callable[["Drill"], str | None], bounds: Bounds) -> None:
+    def run(self, step: Callable[[Drill], str | None], bounds: Bounds) -> None:
         """Runs a step, judges it, and adds its row to the table."""
         if self.fleet:
             self.absentee = self.absentee or Absentee(self.fleet.password)

@@ -1,4 +1,4 @@
-"""A cluster on loopback, and `rollcall bench` as its load. Release builders run this with Python 3.10, and on macOS."""
+"""A cluster on loopback, and `rollcall bench` as its load. The image's build runs this with Debian's Python 3.11."""
 
 import json
 import os

@@ -2,7 +2,7 @@
 # Installs and selects cross toolchains for the scripts in this folder.
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/rollcall-platforms
-conda_version=1.96.0
+conda_version=1.100.1
 
 left_out() {
     echo "LEFT OUT: tests/platforms: $1" >&2

@@ -1,5 +1,5 @@
 module relay
 
-go 1.19
+go 1.27
 
 require github.com/tencentcloud/tencentcloud-sdk-go/tencentcloud/common v1.3.235
