@@ -17,7 +17,7 @@ pub struct DeviceIdentities {
 pub struct DeviceIdentity {
     pub client_id: String,
     pub enabled: bool,
-    /// The user with which the device is expected to log in. Absent if the identity names none.
+    /// The only user that may connect under this client id. Absent if the identity names none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
     /// Present and true if the identity has no keys. It then only labels a device that has other credentials.
@@ -45,8 +45,8 @@ pub struct GivenIdentity {
     pub client_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    /// The user with which the device is expected to log in, by which fleets select it before it has connected. It
-    /// grants and restricts nothing. An empty text removes it.
+    /// The only user that may connect under this client id, by which fleets select it before it has connected.
+    /// An empty text removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
     /// If true, a new identity gets no keys, and does not reserve its client id. A PUT also deletes existing keys; an

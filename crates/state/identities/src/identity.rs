@@ -24,7 +24,7 @@ pub struct DeviceKey(#[serde(with = "serde_bytes")] Box<[u8]>);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     pub enabled: bool,
-    /// The user with which the device is expected to log in. It grants and restricts nothing. Since
+    /// The only user that may connect under this client id. Since
     /// [`rollcall_types::formats::IDENTITY_USERNAMES`].
     pub username: Option<String>,
     pub primary_key: DeviceKey,

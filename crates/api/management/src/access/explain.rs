@@ -112,7 +112,7 @@ async fn explain_client_id(
     let account = Account { device_properties: own_identity.map(|identity| identity.properties.clone()), ..account };
     let decided_by = match call.deps.admission.client_id_rules().check(&account, &usage) {
         Ok(()) => return Ok(None),
-        Err(ClientIdDenial::Disabled | ClientIdDenial::Reserved) => "device_identity",
+        Err(ClientIdDenial::Disabled | ClientIdDenial::Reserved | ClientIdDenial::Assigned) => "device_identity",
         Err(ClientIdDenial::OtherUser) => "client_id_binding",
     };
 

@@ -2,7 +2,7 @@
 
 use crate::call::Call;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rollcall_contracts::ControlError;
+use rollcall_contracts::{ClientIdUsage, ControlError};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityUpdate, KeyUpdate};
 use rollcall_types::ClientId;
@@ -24,32 +24,57 @@ fn updates<'a>(
     })
 }
 
-/// The log entry ends a connection only if its identity was enabled before, and not if it is created disabled.
-pub(super) async fn disconnect_disabled(
+/// Ends the connections that the changed identities no longer admit. The log entry ends only those whose identity was
+/// enabled before and is not now.
+pub(super) async fn disconnect_excluded(
     call: &Call<'_>,
     changes: &Changes,
     outcomes: &[IdentityOutcome],
 ) -> Result<(), Problem> {
-    let disabled: Vec<ClientId> = updates(changes, outcomes)
-        .filter(|(_, update, outcome)| {
-            update.enabled == Some(false) && matches!(outcome, IdentityOutcome::Created | IdentityOutcome::Unchanged)
-        })
-        .map(|(client_id, ..)| client_id.clone())
-        .collect();
+    let binds_users = call.deps.admission.client_id_rules().bind_account;
+    let excludes = |change: &IdentityChange| match change {
+        IdentityChange::PutWithUsername { username: Some(_), .. } if binds_users => true,
+        IdentityChange::Put(update)
+        | IdentityChange::Merge(update)
+        | IdentityChange::PutWithUsername { update, .. } => update.enabled == Some(false),
+        IdentityChange::Delete | IdentityChange::Restore(_) => false,
+    };
 
-    for batch in disabled.chunks(STATUS_BATCH_MAX) {
+    let stored = changes.iter().zip(outcomes).filter(|(_, outcome)| {
+        matches!(outcome, IdentityOutcome::Created | IdentityOutcome::Updated | IdentityOutcome::Unchanged)
+    });
+    let candidates: Vec<ClientId> =
+        stored.filter(|((_, change), _)| excludes(change)).map(|((client_id, _), _)| client_id.clone()).collect();
+
+    for batch in candidates.chunks(STATUS_BATCH_MAX) {
         let statuses = call.in_runtime(call.deps.queries.statuses(batch.to_vec())).await?;
         let online = batch.iter().zip(statuses).filter(|(_, status)| status.online);
-        let kicks = stream::iter(online).map(|(client_id, _)| async move {
-            match call.deps.clients.kick(client_id, false).await {
-                Err(ControlError::NotConnected) => Ok(()),
-                result => result,
-            }
-        });
+        let kicks = stream::iter(online).map(|(client_id, _)| disconnect_if_excluded(call, client_id));
         call.in_runtime(kicks.buffer_unordered(KICK_CONCURRENCY).try_collect::<()>()).await?;
     }
 
     Ok(())
+}
+
+async fn disconnect_if_excluded(call: &Call<'_>, client_id: &ClientId) -> Result<(), Problem> {
+    let ClientIdUsage { identity, holder } = call.deps.identities.usage(client_id).await?;
+    let Some(identity) = identity else { return Ok(()) };
+
+    // A device that logs in with its keys has its client id as its user name.
+    let is_device = |holder: &String| identity.has_keys() && holder == client_id.as_str();
+    let is_other_user = identity
+        .username
+        .as_ref()
+        .zip(holder.as_ref())
+        .is_some_and(|(own, holder)| own != holder && !is_device(holder));
+    if identity.enabled && !is_other_user {
+        return Ok(());
+    }
+
+    match call.deps.clients.kick(client_id, false).await {
+        Err(ControlError::NotConnected) => Ok(()),
+        result => Ok(result?),
+    }
 }
 
 /// Counts the new identities with generated keys, which no device can have yet.

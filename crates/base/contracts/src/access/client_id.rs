@@ -15,6 +15,8 @@ pub struct ClientIdUsage {
 pub enum ClientIdDenial {
     Disabled,
     Reserved,
+    /// The identity names another user.
+    Assigned,
     OtherUser,
 }
 
@@ -24,6 +26,7 @@ impl ClientIdDenial {
         match self {
             ClientIdDenial::Disabled => "the device identity of this client id is disabled",
             ClientIdDenial::Reserved => "the client id has a device identity, and is reserved for its token",
+            ClientIdDenial::Assigned => "the device identity of this client id names another user",
             ClientIdDenial::OtherUser => {
                 "another user has a connection or a session with this client id (auth.bind_account)"
             }
@@ -42,21 +45,30 @@ impl ClientIdRules {
     /// A CONNECT passes no holder, because its claim compares the users atomically.
     pub fn check(self, account: &Account, usage: &ClientIdUsage) -> Result<(), ClientIdDenial> {
         let has_token = account.device_properties.is_some();
+        let owner = usage.identity.as_ref().and_then(|identity| identity.username.as_ref());
+        let is_assigned_to_other =
+            self.bind_account && !has_token && owner.is_some_and(|name| *name != account.username);
+        let binds = self.binds(account, usage.identity.as_ref());
+
         match (&usage.identity, &usage.holder) {
             (Some(identity), _) if !identity.enabled => Err(ClientIdDenial::Disabled),
             (Some(identity), _) if self.identities_reserve && identity.has_keys() && !has_token => {
                 Err(ClientIdDenial::Reserved)
             }
-            (_, Some(holder)) if self.binds(account) && *holder != account.username => Err(ClientIdDenial::OtherUser),
+            _ if is_assigned_to_other => Err(ClientIdDenial::Assigned),
+            (_, Some(holder)) if binds && *holder != account.username => Err(ClientIdDenial::OtherUser),
             _ => Ok(()),
         }
     }
 
     /// Returns true if another user's connection or session keeps this user from the client id. A device takes its
-    /// reserved id from a user who had it before the identity existed.
+    /// id from a user who had it before the identity reserved or assigned it.
     #[must_use]
-    pub fn binds(self, account: &Account) -> bool {
-        self.bind_account && !(self.identities_reserve && account.device_properties.is_some())
+    pub fn binds(self, account: &Account, identity: Option<&Identity>) -> bool {
+        let has_reservation = self.identities_reserve && account.device_properties.is_some();
+        let is_owner = identity.is_some_and(|identity| identity.username.as_ref() == Some(&account.username));
+
+        self.bind_account && !has_reservation && !is_owner
     }
 }
 
@@ -92,6 +104,28 @@ mod tests {
             let usage = ClientIdUsage { identity, holder: Some(holder.to_owned()) };
             let denial = |on| ClientIdRules { bind_account: on, identities_reserve: on }.check(account, &usage).err();
             assert_eq!([true, false].map(denial), expected, "{usage:?}");
+        }
+    }
+
+    #[test]
+    fn an_identity_that_names_a_user_keeps_all_others_out_and_that_user_takes_its_id_back() {
+        let identity = Identity {
+            enabled: true,
+            username: Some("ada".to_owned()),
+            primary_key: DeviceKey::absent([1; 15]),
+            secondary_key: DeviceKey::absent([1; 15]),
+            properties: [].into(),
+            created_at_ms: 0,
+        };
+
+        let rules = ClientIdRules { bind_account: true, identities_reserve: false };
+        for holder in [None, Some("ada"), Some("bob")] {
+            let usage = ClientIdUsage { identity: Some(identity.clone()), holder: holder.map(str::to_owned) };
+            let check = |account: Account| rules.check(&account, &usage);
+
+            assert_eq!(check(Account::new("ada", Role::Client)), Ok(()), "{holder:?}");
+            assert_eq!(check(Account::new("bob", Role::Admin)), Err(Assigned), "{holder:?}");
+            assert_eq!(check(Account::anonymous()), Err(Assigned), "{holder:?}");
         }
     }
 }

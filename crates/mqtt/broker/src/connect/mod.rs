@@ -39,7 +39,7 @@ use crate::{
     client_session::ClientSession,
     config::BrokerConfig,
     connect::{
-        authorize::{ConnectAuthorizer, enhanced::VerifiedAccount},
+        authorize::{ConnectAuthorizer, IdentityCheck, enhanced::VerifiedAccount},
         auto_subscribe::AutoSubscriber,
         flapping::FlappingLimit,
         held_claim::{HeldClaim, OwnWill, UnattachedClaim, will_discarding_reason},
@@ -111,8 +111,7 @@ pub struct Connector {
 struct AuthorizedConnect {
     request: ConnectRequest,
     account: Arc<Account>,
-    /// True if the client id had a device identity at the login.
-    has_identity: bool,
+    identity: IdentityCheck,
     peer: SocketAddr,
     incarnation: Incarnation,
     /// The version of the access rules before the checks.
@@ -268,7 +267,7 @@ impl Connector {
 
         // `overload.authenticate` runs the login, and gives it a short timeout if too many logins are in progress.
         let login = Box::pin(self.authorizer.admit(&mut request, from, verified, rejection));
-        let (account, has_identity, _counted_as_in_flight) =
+        let (account, identity, _counted_as_in_flight) =
             self.overload.authenticate(login).await.inspect_err(|refusal| {
                 if matches!(refusal, ConnectRefusal::Busy | ConnectRefusal::RateExceeded) {
                     // Count the logins that are rejected for lack of capacity, and not for their credentials.
@@ -289,7 +288,7 @@ impl Connector {
 
         // Step 3: `overload.admit` polls the future `claim` only once this CONNECT has a slot. The large futures are
         // boxed inside it, so that a waiting CONNECT uses little memory.
-        let authorized = AuthorizedConnect { request, account, has_identity, peer, incarnation, access_version };
+        let authorized = AuthorizedConnect { request, account, identity, peer, incarnation, access_version };
         let writes_committed = Notify::new();
         let claim = async {
             // A drain may have begun during the wait for the slot.
@@ -317,7 +316,7 @@ impl Connector {
         rejection: &RejectionReason,
         writes_committed: &Notify,
     ) -> Result<HeldClaim, ConnectRefusal> {
-        let AuthorizedConnect { request, account, has_identity, peer, incarnation, access_version } = authorized;
+        let AuthorizedConnect { request, account, identity, peer, incarnation, access_version } = authorized;
 
         // Step 4: Take the connect lock. It also keeps two CONNECTs from seeing the same count of takeovers.
         let connect_lock = self
@@ -331,7 +330,7 @@ impl Connector {
         // Step 5: Commit the claim.
         let mut session_request = SessionRequest::from_connect(&request, &account, peer.ip());
         let claimed_at = self.lease.now();
-        let granted = self.claim(&client_id, || self.claim_details(&request, &account, peer)).await;
+        let granted = self.claim(&client_id, || self.claim_details(&request, &account, peer, identity.is_bound)).await;
         let granted = granted.map_err(refusal_for_claim_error)?;
 
         // Copy what the later steps need, so that the request, with its password and will payload, can be dropped.
@@ -358,7 +357,7 @@ impl Connector {
 
         // Step 6: The device identity may have been disabled since the login. The stored session may belong to a
         // deleted user who had the same name.
-        self.authorizer.confirm_identity(&client_id, granted.epoch, &account, has_identity, rejection).await?;
+        self.authorizer.confirm_identity(&client_id, granted.epoch, &account, identity.has_identity, rejection).await?;
         if continues_earlier_session(&granted) && self.admission.last_deletion(&account.username).is_some() {
             Box::pin(self.delete_inbox_of_deleted_user(&client_id)).await?;
         }
@@ -544,7 +543,13 @@ impl Connector {
     }
 
     /// Builds what the claim stores. It includes the will, so that another node can publish it if this one fails.
-    fn claim_details(&self, request: &ConnectRequest, account: &Account, peer: SocketAddr) -> ClaimDetails {
+    fn claim_details(
+        &self,
+        request: &ConnectRequest,
+        account: &Account,
+        peer: SocketAddr,
+        is_bound: bool,
+    ) -> ClaimDetails {
         let will = request.will.clone().map(|will| {
             let will = self.enricher.enrich_will(&request.client_id, account, will);
             // Add the user's identity, so that the permission can be checked again when the will is due.
@@ -560,7 +565,7 @@ impl Connector {
             session_expiry_s: request.session_expiry_s,
             peer: peer.to_string(),
             // If this is true, the claim reserves the client id against other users.
-            bind_account: self.authorizer.is_bound(account),
+            bind_account: is_bound,
             will,
         }
     }

@@ -38,6 +38,14 @@ use std::{
 /// Counts one CONNECT as in flight until it is dropped.
 pub(super) struct InFlightConnect<'a>(&'a ConnectAuthorizer);
 
+/// What the claim needs to know of the client id's device identity.
+#[derive(Clone, Copy)]
+pub(super) struct IdentityCheck {
+    pub(super) has_identity: bool,
+    /// True if another user's connection or session makes the claim fail.
+    pub(super) is_bound: bool,
+}
+
 /// Checks the rate limits, credentials and permissions of a CONNECT.
 pub struct ConnectAuthorizer {
     pub client_ids: ClientIdSelector,
@@ -82,15 +90,15 @@ impl ConnectAuthorizer {
         })
     }
 
-    /// Runs all checks before the claim: rate limits, connection limits, credentials and permissions. Also returns
-    /// whether the client id has a device identity. A client id rule may change the request's client id.
+    /// Runs all checks before the claim: rate limits, connection limits, credentials and permissions. A client id
+    /// rule may change the request's client id.
     pub(super) async fn admit(
         &self,
         request: &mut ConnectRequest,
         from: &Peer,
         verified: Option<VerifiedAccount>,
         rejection: &RejectionReason,
-    ) -> Result<(Arc<Account>, bool, InFlightConnect<'_>), ConnectRefusal> {
+    ) -> Result<(Arc<Account>, IdentityCheck, InFlightConnect<'_>), ConnectRefusal> {
         // Apply the connect rate limit before checking credentials, so that a connect storm does not cost one password
         // hash per attempt. A CONNECT from a blocked IP address costs no hash and must not use up the limit, so it
         // counts only if it authenticates.
@@ -121,7 +129,7 @@ impl ConnectAuthorizer {
             self.charge_connect(request, is_already_charged)?;
         }
 
-        let has_identity = self.check_identity(&request.client_id, &account, rejection).await?;
+        let identity = self.check_identity(&request.client_id, &account, rejection).await?;
 
         // Count only authorized CONNECTs, so that an attacker cannot lock a client out by using its id.
         if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
@@ -129,31 +137,40 @@ impl ConnectAuthorizer {
             return Err(ConnectRefusal::Flapping);
         }
 
-        Ok((account, has_identity, in_flight))
+        Ok((account, identity, in_flight))
     }
 
-    /// Checks the client id's device identity, and returns true if it has one. This runs before the claim, which would
-    /// disconnect the device or end its session.
+    /// Checks the client id's device identity. This runs before the claim, which would disconnect the device or end its
+    /// session.
     async fn check_identity(
         &self,
         client_id: &ClientId,
         account: &Account,
         rejection: &RejectionReason,
-    ) -> Result<bool, ConnectRefusal> {
-        let identity = match &self.identities {
-            None => return Ok(false),
-            // The client has logged in with its device identity, so the authenticator has just checked it.
-            Some(_) if account.device_properties.is_some() => return Ok(true),
-            // Identities reserve their client ids, so `get_before_claim`, which may miss a recent change, is not
-            // enough.
-            Some(identities) if self.admission.client_id_rules().identities_reserve => identities.get(client_id).await,
-            Some(identities) => identities.get_before_claim(client_id).await,
-        };
-        let identity = identity.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
+    ) -> Result<IdentityCheck, ConnectRefusal> {
+        let rules = self.admission.client_id_rules();
 
-        let usage = ClientIdUsage { identity, holder: None };
+        // A client that has logged in with its device identity has just been checked by the authenticator.
+        let has_token = account.device_properties.is_some();
+        let Some(identities) = self.identities.as_ref().filter(|_| !has_token) else {
+            return Ok(IdentityCheck { has_identity: has_token, is_bound: rules.binds(account, None) });
+        };
+
+        let usage = |identity: Result<_, _>| {
+            Ok(ClientIdUsage { identity: identity.map_err(|_| ConnectRefusal::AccountsUnavailable)?, holder: None })
+        };
+
+        // The weaker read may miss a recent change, so it decides neither a reservation nor a rejection.
+        let recent =
+            if rules.identities_reserve { None } else { Some(usage(identities.get_before_claim(client_id).await)?) };
+        let usage = match recent.filter(|recent| rules.check(account, recent).is_ok()) {
+            Some(recent) => recent,
+            None => usage(identities.get(client_id).await)?,
+        };
+
         self.check_client_id(account, &usage, rejection)?;
-        Ok(usage.identity.is_some())
+        let identity = usage.identity.as_ref();
+        Ok(IdentityCheck { has_identity: identity.is_some(), is_bound: rules.binds(account, identity) })
     }
 
     /// Checks that the user may use the client id, and records the reason in `rejection` if not.
@@ -166,7 +183,9 @@ impl ConnectAuthorizer {
         self.admission.client_id_rules().check(account, usage).map_err(|denial| {
             let refusal = match denial {
                 ClientIdDenial::Disabled => ConnectRefusal::NotAuthorized,
-                ClientIdDenial::Reserved | ClientIdDenial::OtherUser => ConnectRefusal::OtherAccount,
+                ClientIdDenial::Reserved | ClientIdDenial::Assigned | ClientIdDenial::OtherUser => {
+                    ConnectRefusal::OtherAccount
+                }
             };
 
             let Denial { why, detail } =
@@ -174,11 +193,6 @@ impl ConnectAuthorizer {
             rejection.set_denied(why, detail);
             refusal
         })
-    }
-
-    /// Returns true if the user's claim reserves the client id against other users.
-    pub(super) fn is_bound(&self, account: &Account) -> bool {
-        self.admission.client_id_rules().binds(account)
     }
 
     /// Checks the client's device identity again, after the claim. Disabling an identity ends the device's claim, but a
