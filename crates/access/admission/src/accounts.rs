@@ -11,6 +11,11 @@ use std::sync::Arc;
 pub trait UserSource: Send + Sync + 'static {
     fn user(&self, username: &str) -> Option<User>;
 
+    /// Returns the role of a stored user that is logged in. It is called for every request, so it must be cheap.
+    fn current_role(&self, username: &str, at_login: Role) -> Role {
+        self.user(username).map_or(at_login, |user| user.role)
+    }
+
     /// Returns the time at which a user with this name was last deleted, if known.
     fn last_deletion(&self, username: &str) -> Option<ClusterTime>;
 

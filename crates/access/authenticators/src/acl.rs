@@ -10,9 +10,9 @@ pub(crate) const ACL_ENTRIES_MAX: usize = 64;
 /// Where an ACL comes from, which determines the meaning of a list of rules.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AclSource {
-    /// As in EMQX, `*` is plain text, and the list does not affect the topics that it does not match.
+    /// As in EMQX, `*` is plain text.
     Service,
-    /// Issued tokens rely on `*` as a wildcard, and on the default policy denying all other topics.
+    /// Issued tokens rely on `*` as a wildcard.
     Token,
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn parse_acl(mut acl: Value, source: AclSource) -> Result<Arc<Credent
 
         let rules = CredentialRules::from_claims(&claims)
             .map_err(|error| describe_invalid_rule(&claims).unwrap_or_else(|| error.to_string()))?;
-        if source == AclSource::Service { rules.with_fall_through() } else { rules }
+        if source == AclSource::Service { rules.of_backend() } else { rules }
     };
 
     Ok(Arc::new(rules))
@@ -133,10 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_rule_list_of_a_service_falls_through() {
+    fn only_the_rule_list_of_a_service_can_be_unconfined() {
         let list = json!([{"permission": "deny", "action": "all", "topic": "a"}]);
-        assert!(parse_acl(list.clone(), AclSource::Service).unwrap().falls_through());
-        assert!(!parse_acl(list, AclSource::Token).unwrap().falls_through());
-        assert!(!parse_acl(json!({"pub": ["a"]}), AclSource::Service).unwrap().falls_through());
+        assert!(parse_acl(list.clone(), AclSource::Service).unwrap().is_from_backend());
+        assert!(!parse_acl(list, AclSource::Token).unwrap().is_from_backend());
+        assert!(!parse_acl(json!({"pub": ["a"]}), AclSource::Service).unwrap().is_from_backend());
     }
 }

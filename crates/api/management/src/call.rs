@@ -1,6 +1,7 @@
 //! The context of one management call: the node's services, and the caller on whose behalf changes are submitted.
 
 use crate::{
+    access::widening,
     caller::{Caller, refusal_problem},
     review::Review,
 };
@@ -88,6 +89,9 @@ impl Call<'_> {
         only_if: Condition,
         change: ManagedChange,
     ) -> Result<ClusterOutcome, Problem> {
+        self.review.prepare(&change).await;
+        widening::ensure_confirmed(self, &change)?;
+
         match self.review.commit(self.change_request(only_if, change)).await.map_err(|_| Problem::NO_QUORUM)? {
             ClusterOutcome::Refused(refusal) => Err(refusal_problem(&refusal)),
             outcome => Ok(outcome),

@@ -54,9 +54,14 @@ impl<'a> Review<'a> {
         self.has_stopped.get()
     }
 
+    /// Checks a change ahead of [`Self::commit`]. This node's copy of the settings is current afterwards.
+    pub(crate) async fn prepare(&self, change: &ManagedChange) {
+        self.check(change, if self.is_dry_run { DRY_RUN_TIMEOUT } else { WRITE_TIMEOUT }).await;
+    }
+
     /// Checks and commits a change. A dry run gets its refusal, or else an error that ends the handler.
     pub(crate) async fn commit(&self, request: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {
-        self.check(&request.change, if self.is_dry_run { DRY_RUN_TIMEOUT } else { WRITE_TIMEOUT }).await;
+        self.prepare(&request.change).await;
         let outcome = self.commit_maintenance(request).await?;
         self.has_stopped.set(self.is_dry_run && !matches!(outcome, ClusterOutcome::Refused(_)));
         if self.has_stopped() { Err(ChangeUnavailable) } else { Ok(outcome) }

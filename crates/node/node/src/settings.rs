@@ -3,8 +3,10 @@
 use crate::memory;
 use rollcall_admission::{AdmissionConfig, ClientIdBinding};
 use rollcall_broker::BrokerConfig;
-use rollcall_cluster::{ClusterBootstrap, DirectoryId, Hello, LeaseTerms, Network, NodeAddresses, RejoinRequest};
-use rollcall_config::{Authenticator, BindClientId, Config, PolicyEffect, Profile, SharedStrategy};
+use rollcall_cluster::{
+    ClusterBootstrap, DirectoryId, Hello, KeptAccess, LeaseTerms, Network, NodeAddresses, RejoinRequest,
+};
+use rollcall_config::{Authenticator, BindClientId, Config, PolicyEffect, PostgresLayout, Profile, SharedStrategy};
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_inbox::InboxLimits;
 use rollcall_integration::{IntegrationConfig, SourceLimits};
@@ -53,6 +55,19 @@ pub(crate) fn lease_terms(config: &Config) -> Result<LeaseTerms, StartError> {
 
 fn trusted_proxies(config: &Config) -> Vec<Network> {
     config.listeners.trusted_proxies.iter().filter_map(|proxy| Network::parse(proxy).ok()).collect()
+}
+
+fn kept_access(config: &Config) -> KeptAccess {
+    let uses = |authenticator| config.auth.authenticators.contains(&authenticator);
+    let postgres = &config.auth.postgres;
+    let has_emqx_layout = matches!(postgres.layout, PostgresLayout::Emqx5 | PostgresLayout::Emqx4);
+    let postgres_leaves_topics = has_emqx_layout && !postgres.deny_unmatched;
+
+    if uses(Authenticator::Http) || (uses(Authenticator::Postgres) && postgres_leaves_topics) {
+        KeptAccess::AllClients
+    } else {
+        KeptAccess::NamedClients
+    }
 }
 
 fn identities_reserve_client_ids(config: &Config) -> bool {
@@ -379,6 +394,8 @@ pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap, initial_forma
         filtered_feeds: config.cluster.filtered_feeds,
         pattern_routes: config.cluster.pattern_routes,
         format_version_max: crate::rollback::format_version_max(config, initial_format),
+        predates_confinement: initial_format < Some(rollcall_types::formats::CONFINING_POLICIES),
+        kept_access: kept_access(config),
         await_restore: config.cluster.await_restore,
         bytes_per_snapshot: scale_to_disk(GroupsConfig::default().bytes_per_snapshot, &config.node.data_dir),
         ..GroupsConfig::default()

@@ -60,6 +60,10 @@ pub struct GroupsConfig {
     pub pattern_routes: bool,
     /// The newest format version that this node writes, even if all members can read a newer one.
     pub format_version_max: u8,
+    /// True if the cluster was bootstrapped before allow policies confined their clients.
+    pub predates_confinement: bool,
+    /// Which clients of such a cluster, or of its backup, rely on the default policy.
+    pub kept_access: rollcall_cluster::KeptAccess,
     /// If set, the node serves no clients and no presence queries until a backup is restored.
     pub await_restore: bool,
 }
@@ -100,6 +104,8 @@ impl Default for GroupsConfig {
             filtered_feeds: true,
             pattern_routes: true,
             format_version_max: u8::MAX,
+            predates_confinement: false,
+            kept_access: rollcall_cluster::KeptAccess::NamedClients,
             await_restore: false,
         }
     }

@@ -2,8 +2,8 @@
 //! with a new format version.
 
 use crate::{
-    BootstrapMember, BootstrapPlan, DeviceCertificate, DirectoryId, HashUpgrade, LivenessChange, ManagedRequest,
-    NodeAddresses, Policy, RestoreStep, User, VerifierChange,
+    BootstrapMember, BootstrapPlan, DeviceCertificate, DirectoryId, HashUpgrade, KeptAccess, LivenessChange,
+    ManagedRequest, NodeAddresses, Policy, RestoreStep, User, VerifierChange,
 };
 use rollcall_types::{ClusterTime, InboxGroup, Incarnation, NodeId, NodeName, PartitionId, formats};
 use serde::{Deserialize, Serialize};
@@ -127,6 +127,12 @@ pub enum ClusterChange {
     UpgradeHashes(Vec<HashUpgrade>),
     /// Changes password verifiers or their key. This is not audited either. Added in format version 8.
     Verifiers(VerifierChange),
+    /// Like [`Self::AdoptFormat`] for format 11, in a cluster that an earlier release has bootstrapped. It also stores
+    /// the policies that keep the access of its clients, so that none loses a message. Added in format version 11.
+    AdoptConfinement {
+        kept: KeptAccess,
+        asked: BTreeSet<NodeId>,
+    },
 }
 
 impl ClusterChange {
@@ -135,6 +141,7 @@ impl ClusterChange {
     pub fn format_version(&self) -> u8 {
         match self {
             ClusterChange::AdoptFormat { version, .. } => *version,
+            ClusterChange::AdoptConfinement { .. } => formats::CONFINING_POLICIES,
             ClusterChange::UpgradeHashes(_) => formats::IMPORTS,
             ClusterChange::Verifiers(_) => formats::PASSWORD_VERIFIERS,
             ClusterChange::FoundInboxes { .. } | ClusterChange::ConfirmInboxes { .. } => 6,
@@ -281,6 +288,7 @@ impl fmt::Display for ClusterChange {
             ClusterChange::UpgradeHashes(upgrades) => write!(f, "upgrade {} password hashes", upgrades.len()),
             ClusterChange::Verifiers(change) => write!(f, "{change}"),
             ClusterChange::AdoptFormat { version, .. } => write!(f, "adopt format {version}"),
+            ClusterChange::AdoptConfinement { .. } => write!(f, "adopt format {}", self.format_version()),
             ClusterChange::FoundInboxes { .. } => f.write_str("create the inbox groups"),
             ClusterChange::ConfirmInboxes { group, replicas } => {
                 write!(f, "confirm inbox group {group} on nodes {replicas:?}")

@@ -1,9 +1,9 @@
 //! The storage format that all members have agreed to write, and the parts of the state in snapshots and backups.
 
 use crate::{
-    AccessState, ClusterOutcome, ClusterRefusal, ClusterState, DeletedUsers, InboxGroups, Liveness, POLICIES_MAX,
-    POLICIES_MAX_FORMAT_7, PasswordVerifiers, Resources, RestoreProgress, RestoredItem, RevocationLists, USERS_MAX,
-    USERS_MAX_FORMAT_7, WrittenOffsets,
+    AccessState, ClusterOutcome, ClusterRefusal, ClusterState, DeletedUsers, InboxGroups, KeptAccess, Liveness,
+    POLICIES_MAX, POLICIES_MAX_FORMAT_7, PasswordVerifiers, Resources, RestoreProgress, RestoredItem, RevocationLists,
+    USERS_MAX, USERS_MAX_FORMAT_7, WrittenOffsets, policy::upgrade::keep_access,
 };
 use rollcall_types::{NodeId, RealTime, WallTime, formats};
 use serde::{Deserialize, Serialize};
@@ -33,8 +33,30 @@ impl ClusterState {
         if !all_agreed || self.inbox_groups.is_none() || version <= self.format_version_in_use() {
             return ClusterOutcome::Unchanged;
         }
+
+        let had_confinement = self.has_confinement();
         self.adopted_format = Some(version);
+        self.access_revision += u64::from(self.has_confinement() != had_confinement);
         ClusterOutcome::Done
+    }
+
+    pub(crate) fn adopt_confinement(&mut self, kept: KeptAccess, asked: &BTreeSet<NodeId>) -> ClusterOutcome {
+        let outcome = self.adopt_format(formats::CONFINING_POLICIES, asked);
+        if outcome == ClusterOutcome::Done {
+            keep_access(&mut self.policies, kept);
+        }
+
+        outcome
+    }
+
+    /// Gives the state in a backup the policies that an upgrade of its cluster would have added.
+    #[must_use]
+    pub fn with_kept_access(mut self, kept: KeptAccess) -> Self {
+        if !self.has_confinement() {
+            keep_access(&mut self.policies, kept);
+        }
+
+        self
     }
 
     /// Rejects data that the cluster's snapshots could not store yet.

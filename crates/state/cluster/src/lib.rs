@@ -89,9 +89,10 @@ pub use outcome::{ClusterOutcome, ClusterRefusal};
 pub use policy::{
     ANONYMOUS_CLIENTS, AccessRequest, AclClaim, Action, AnonymousAccess, BLOCK_EXCLUDES_MAX, BlockKind, BlockRule,
     CertificateFields, CompiledBlockRules, CompiledPolicies, CredentialRules, DEFAULT_POLICY, DecidedBy, Decision,
-    Effect, MOSQUITTO_VARIABLE_HINT, MessageChanges, Modifier, Network, Policy, PolicyError, ProposedPolicies,
-    PublishProbe, RESERVED_TOPICS, RetainCondition, UnreachablePolicy, client_address, has_mosquitto_variable,
-    names_point_to_point, target_client, unreachable_policies,
+    Effect, KeptAccess, MOSQUITTO_VARIABLE_HINT, MessageChanges, Modifier, Network, Policy, PolicyError,
+    ProposedPolicies, PublishProbe, RESERVED_TOPICS, RetainCondition, UNCONFINED_PREFIX, UnreachablePolicy,
+    client_address, has_mosquitto_variable, lifted_confinements, names_point_to_point, target_client,
+    unreachable_policies,
 };
 pub use rejoin::{RejoinRejection, RejoinRequest};
 pub use resources::change::{

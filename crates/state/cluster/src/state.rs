@@ -14,8 +14,8 @@ mod users;
 
 use crate::{
     AccessState, ApiToken, BlockRule, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal,
-    DeletedUsers, EndTime, InboxGroups, Liveness, MUTE_KIND, Member, PasswordVerifiers, Policy, Resources,
-    RestoreProgress, User, state::users::Users,
+    CompiledPolicies, DeletedUsers, Effect, EndTime, InboxGroups, Liveness, MUTE_KIND, Member, PasswordVerifiers,
+    Policy, Resources, RestoreProgress, User, state::users::Users,
 };
 use rollcall_types::{ClusterTime, GroupId, Incarnation, LogIndex, NodeId, PartitionId, RealTime, WallTime, formats};
 use serde::{Deserialize, Serialize};
@@ -145,6 +145,7 @@ impl ClusterState {
                 Ok(self.confirm_placement(GroupId::inbox_group(group), &replicas))
             }
             ClusterChange::AdoptFormat { version, asked } => Ok(self.adopt_format(version, &asked)),
+            ClusterChange::AdoptConfinement { kept, asked } => Ok(self.adopt_confinement(kept, &asked)),
             ClusterChange::Manage(managed) => self.apply_managed_request(*managed),
             ClusterChange::RegisterCertificate { id, certificate } => {
                 self.ensure_not_restoring()?;
@@ -279,6 +280,18 @@ impl ClusterState {
     #[must_use]
     pub fn stored_policies(&self) -> &[Policy] {
         &self.policies
+    }
+
+    /// Compiles the policies as this cluster applies them.
+    #[must_use]
+    pub fn compile_policies(&self, default_effect: Effect) -> CompiledPolicies {
+        CompiledPolicies::new(&self.policies, default_effect).confining(self.has_confinement())
+    }
+
+    /// Returns true if allow policies take the default policy from the clients that they name.
+    #[must_use]
+    pub fn has_confinement(&self) -> bool {
+        self.format_version_in_use() >= formats::CONFINING_POLICIES
     }
 
     /// Returns a counter that increases with every change to users, policies and other access control data.

@@ -21,7 +21,7 @@ impl Admission {
     }
 
     pub(crate) fn permission_check(&self, policies: &[Policy]) -> PermissionCheck<'_> {
-        let policies = CompiledPolicies::new(policies, self.users.policies().default_effect());
+        let policies = self.users.policies().with_list(policies);
         Box::new(move |account, request| self.authorize_under(&policies, account, request, |allowed, _, _| allowed))
     }
 
@@ -92,15 +92,10 @@ impl Admission {
             return policies.decide_anonymous(&request, access);
         }
 
-        // The user's role matters only for subscriptions to `$` topics. Look the role up again, because it may have
-        // changed since the client connected.
-        let role_matters = request.action == Action::Sub && request.resource.starts_with('$');
+        // The role may have changed since the client connected.
         let mut role = request.role;
-        if role_matters
-            && account.origin == AccountOrigin::StoredUser
-            && let Some(user) = self.users.user(&account.username)
-        {
-            role = user.role;
+        if request.action != Action::Connect && account.origin == AccountOrigin::StoredUser {
+            role = self.users.current_role(&account.username, role);
         }
 
         policies.decide(&AccessRequest { role, ..request })

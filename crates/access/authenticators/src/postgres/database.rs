@@ -278,7 +278,9 @@ impl LoginDatabase {
             (TableLayout::GoAuth, [acl, ..]) => permissions.read_go_auth([acl; 3]),
         }?;
 
-        Ok(Account { own_rules: permissions.compile(self.denies_unmatched)?.map(Arc::new), ..account })
+        let has_acl = self.acl.is_some() || self.denies_unmatched;
+        let rules = has_acl.then(|| permissions.compile(self.denies_unmatched)).transpose()?;
+        Ok(Account { own_rules: rules.map(Arc::new), ..account })
     }
 }
 

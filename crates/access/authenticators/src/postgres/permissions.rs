@@ -237,8 +237,8 @@ impl<'a> Permissions<'a> {
         Ok(())
     }
 
-    /// Returns `None` if the policies decide everything.
-    pub(super) fn compile(mut self, denies_unmatched: bool) -> Result<Option<CredentialRules>, LoginError> {
+    /// A client without rows gets an empty list, so that a forgotten row opens nothing.
+    pub(super) fn compile(mut self, denies_unmatched: bool) -> Result<CredentialRules, LoginError> {
         self.allow_replacements()?;
         if denies_unmatched {
             self.rules.push(Entry::from(Policy { name: "no_match".to_owned(), ..rule(Effect::Deny, BOTH) }));
@@ -250,7 +250,7 @@ impl<'a> Permissions<'a> {
             return Err(LoginError::Invalid(format!("max_payload_size has more than {PAYLOAD_LIMITS_MAX} values")));
         }
 
-        (!self.rules.is_empty()).then(|| compile_by_size(self.rules)).transpose()
+        compile_by_size(self.rules)
     }
 }
 
@@ -269,8 +269,7 @@ fn compile_by_size(mut rules: Vec<Entry>) -> Result<CredentialRules, LoginError>
         compile(&rules)
     })?;
 
-    let compiled =
-        compiled.with_fall_through().with_modifiers(rules.iter().map(|entry| entry.modifier.clone()).collect());
+    let compiled = compiled.of_backend().with_modifiers(rules.iter().map(|entry| entry.modifier.clone()).collect());
     let Some(smallest) = rules.iter().filter_map(|entry| entry.payload_bytes_max).min() else { return Ok(compiled) };
     rules.retain(|entry| entry.payload_bytes_max != Some(smallest));
     Ok(compiled.with_rules_above(smallest, compile_by_size(rules)?))

@@ -29,7 +29,7 @@ fn read(layout: TableLayout, client_id: &str, tables: &[&str]) -> Result<Credent
         TableLayout::GoAuth => permissions.read_go_auth([&tables[0], &tables[1], &tables[2]]),
     }?;
 
-    Ok(permissions.compile(true)?.unwrap())
+    permissions.compile(true)
 }
 
 /// Each request is `pub`, `retain` or `sub`, and a topic, at QoS 1.

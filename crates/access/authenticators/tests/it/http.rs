@@ -245,7 +245,7 @@ async fn restrictions_apply_or_the_client_is_rejected() {
     let deny = |topic| json!([{"permission": "deny", "action": "all", "topic": topic}]);
     let AuthenticationResult::Accepted(account) = login(deny("eq a/b"), json!(9e9)).await else { panic!("rejected") };
     assert_eq!(account.own_rules.as_ref().unwrap().subscription_policies()[0].resources, ["a/b"]);
-    assert!(account.own_rules.as_ref().unwrap().falls_through());
+    assert!(account.own_rules.as_ref().unwrap().is_from_backend());
     assert_eq!(account.expires_at_ms, Some(9_000_000_000_000));
 
     let result = login(json!([]), json!("")).await;

@@ -9,7 +9,7 @@ import { badge, Button, Card, code, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { ACTIONS, Explain } from "./explain.js";
-import { dryRun, previewSummary } from "./policy_preview.js";
+import { confirmation, dryRun, previewSummary } from "./policy_preview.js";
 
 /** @type {Field[]} */
 const FIELDS = [
@@ -59,6 +59,7 @@ async function edit(existing) {
     : { value: { effect: "allow", actions: [], resources: [], qos: [0, 1, 2], retain: 3 }, headers: CREATE_ONLY };
   /** @type {number | undefined} */
   let place;
+  let query = "";
   showForm({
     title: existing ? `Edit policy ${existing}` : "Create policy",
     intro: "The change also applies to connected clients.",
@@ -72,6 +73,7 @@ async function edit(existing) {
     async review(values) {
       const set = [toPolicy(values)];
       const preview = await dryRun({ set });
+      query = confirmation(preview);
       const shadowing = existing
         ? undefined
         : preview.unreachable.find(({ name }) => name === values.name)?.shadowed_by[0];
@@ -84,7 +86,7 @@ async function edit(existing) {
       );
     },
     async submit(values) {
-      await request(`policies/${segment(values.name)}`, { method: "PUT", headers, body: toPolicy(values) });
+      await request(`policies/${segment(values.name)}${query}`, { method: "PUT", headers, body: toPolicy(values) });
       // Until this move the policy is unreachable, so clients see only one change.
       if (place !== undefined) await putPlace(values.name, place);
       return `Saved policy ${values.name}.`;
@@ -105,8 +107,10 @@ async function move(name, place) {
 
 /** @param {string} name */
 async function remove(name) {
-  const intro = previewSummary(await dryRun({ delete: name }), name);
-  const submit = () => request(`policies/${segment(name)}`, { method: "DELETE" }).then(() => `Deleted policy ${name}.`);
+  const preview = await dryRun({ delete: name });
+  const intro = previewSummary(preview, name);
+  const path = `policies/${segment(name)}${confirmation(preview)}`;
+  const submit = () => request(path, { method: "DELETE" }).then(() => `Deleted policy ${name}.`);
   showForm({ title: `Delete policy ${name}?`, intro, label: "Delete", danger: true, submit });
 }
 

@@ -10,6 +10,13 @@ import { html } from "../../ui/preact.js";
 export const dryRun = (change) => request("policy-changes", { method: "POST", body: { ...change, dry_run: true } });
 
 /**
+ * Returns the query with which a request confirms what its preview has shown.
+ * @param {Api.PolicyChangeResult} preview
+ */
+export const confirmation = ({ findings = [] }) =>
+  findings.some(({ code }) => code === "confinement_lifted") ? "?widen=true" : "";
+
+/**
  * @param {Api.PolicyChangeResult} preview
  * @param {string} name of the changed policy
  * @param {string} [note]

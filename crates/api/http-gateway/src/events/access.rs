@@ -105,8 +105,8 @@ pub(crate) fn check_presence_access(
     source: SourceAddress,
 ) -> Result<(), Problem> {
     let no_rule_matches = || {
-        parts.admission.explain(account, &PermissionRequest::connect(client_id, source)).decided_by
-            == DecidedBy::Default.name()
+        let explanation = parts.admission.explain(account, &PermissionRequest::connect(client_id, source));
+        [DecidedBy::Default, DecidedBy::Confinement].map(DecidedBy::name).contains(&explanation.decided_by)
     };
 
     match parts.admission.may_connect(account, client_id, source) {

@@ -24,6 +24,7 @@ const BODY_ERROR: &str = "the body must be {\"set\":[{\"name\":\"…\",\"effect\
 #[utoipa::path(
     post,
     path = "/api/v1/policy-changes",
+    params(("widen" = Option<bool>, Query, description = "confirms that clients that a policy confined get default_policy")),
     request_body = api::GivenPolicyChange,
     responses(
         (status = 200, description = "success", body = api::PolicyChangeResult),

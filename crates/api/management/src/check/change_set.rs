@@ -20,6 +20,8 @@ pub(crate) struct Versions<T> {
 pub(crate) struct ChangeSet {
     /// As in [`ClusterState::stored_policies`].
     pub(super) policies: Option<Versions<Vec<Policy>>>,
+    /// See [`ClusterState::has_confinement`].
+    has_confinement: bool,
     pub(super) deleted_users: BTreeSet<String>,
     /// A new user has no earlier role.
     pub(super) roles: BTreeMap<String, (Option<Role>, Role)>,
@@ -47,7 +49,13 @@ impl ChangeSet {
     pub(crate) fn new(state: &ClusterState) -> Self {
         let resources = Versions { before: state.resources().clone(), after: state.resources().clone() };
         let stored_sso_names = sso_names::users_with_prefix(state).take(QUOTED_MAX + 1).cloned().collect();
-        ChangeSet { resources, stored_sso_names, ..ChangeSet::default() }
+        ChangeSet { resources, stored_sso_names, has_confinement: state.has_confinement(), ..ChangeSet::default() }
+    }
+
+    /// Returns the policies whose clients get the default policy through this change.
+    pub(crate) fn lifted_confinements(&self) -> Vec<&Policy> {
+        let policies = self.policies.as_ref().filter(|_| self.has_confinement);
+        policies.map(|list| rollcall_cluster::lifted_confinements(&list.before, &list.after)).unwrap_or_default()
     }
 
     /// Returns `None` for a kind of change that has no findings. The match is exhaustive, so that no new kind is missed.

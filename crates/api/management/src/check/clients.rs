@@ -54,6 +54,12 @@ pub(super) async fn of_policies(live: &Live, changes: &ChangeSet) -> (ClusterPol
         findings.push(ChangeFinding::warning(code, POLICIES, "", format!("{label}: {count}")));
     }
 
+    if !findings.is_empty() {
+        let examples = quoted(total.examples.iter().map(ClientId::as_str));
+        let message = format!("affected clients: {} ({examples})", total.clients_affected);
+        findings.push(ChangeFinding::note("clients_affected", POLICIES, "", message));
+    }
+
     if total.subscriptions_resumed > 0 {
         let message = format!("subscriptions resumed: {}", total.subscriptions_resumed);
         findings.push(ChangeFinding::note("subscriptions_resumed", POLICIES, "", message));

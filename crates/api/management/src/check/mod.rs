@@ -129,6 +129,7 @@ fn of_settings(changes: &ChangeSet) -> Vec<ChangeFinding> {
     if let Some(policies) = &changes.policies {
         let [before, after] = [&policies.before, &policies.after].map(|stored| change_set::in_effect(stored));
         findings.extend(openings::of(&before, &after));
+        findings.extend(changes.lifted_confinements().into_iter().map(openings::of_lifted_confinement));
         findings.extend(patterns::of_policies(&after));
     }
 

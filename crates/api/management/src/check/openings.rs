@@ -49,6 +49,11 @@ pub(super) fn of(before: &[Policy], after: &[Policy]) -> Vec<ChangeFinding> {
     findings
 }
 
+pub(super) fn of_lifted_confinement(old: &Policy) -> ChangeFinding {
+    let message = format!("allowed {}; these clients now get default_policy, which allows every topic", describe(old));
+    ChangeFinding::warning("confinement_lifted", POLICIES, &old.name, message)
+}
+
 /// Returns the old position of each new policy. Content counts before the name, because an import renumbers its names.
 fn origins(before: &[Policy], after: &[Policy]) -> Vec<Option<usize>> {
     let keys: [fn(&Policy) -> Policy; 3] = [

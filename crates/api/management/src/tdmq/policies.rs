@@ -44,11 +44,13 @@ struct Listed {
 
 fn listed(context: &Context<'_>) -> Result<Vec<Listed>, ApiError> {
     context.read(|state| {
+        let fallbacks = Policy::position_for_new(state.policies());
         let mut lowest_free = 1;
         let entry = |(position, policy): (usize, &Policy)| {
             let attributes = Owner::Policy.attributes_of(state, &policy.name);
-            let is_default = policy.name == DEFAULT_POLICY && position + 1 == state.policies().len();
-            let wanted = attributes.priority.or(is_default.then_some(DEFAULT_POLICY_PRIORITY));
+            let later = state.policies().len() - position - 1;
+            let is_default = position >= fallbacks || (policy.name == DEFAULT_POLICY && later == 0);
+            let wanted = attributes.priority.or(is_default.then(|| DEFAULT_POLICY_PRIORITY - later as u32));
             let priority = wanted.filter(|wanted| position == 0 || *wanted >= lowest_free).unwrap_or(lowest_free);
             lowest_free = priority.saturating_add(1);
             Listed { policy: policy.clone(), attributes, priority }

@@ -11,9 +11,9 @@ use std::{net::IpAddr, sync::Arc};
 /// The format version, stored as the first byte.
 const VERSION: u8 = 1;
 
-/// Precedes rules that fall through, which come last. Earlier releases must not see them: they would remove every
-/// subscription that the rules do not allow. The marker is an invalid varint, so it never decodes as a time.
-const FALL_THROUGH_MARKER: &[u8] = &[0xff; 10];
+/// Precedes the rules of an HTTP or PostgreSQL login, which come last. The marker is an invalid varint, so it never
+/// decodes as a time.
+const BACKEND_MARKER: &[u8] = &[0xff; 10];
 
 /// A client's identity as stored in its inbox. It omits the user name, which the inbox already stores.
 /// [`Account::created_after`] is appended if it is set.
@@ -62,7 +62,9 @@ impl SessionIdentity {
             origin: account.origin,
             superuser: account.superuser,
             source: self.source,
-            own_rules: rules.filter(|rules| !rules.falls_through()).map(|rules| rules.subscription_policies().to_vec()),
+            own_rules: rules
+                .filter(|rules| !rules.is_from_backend())
+                .map(|rules| rules.subscription_policies().to_vec()),
             certificate: account.certificate.as_deref().cloned(),
             registered_certificate: account.registered_certificate,
         };
@@ -72,8 +74,8 @@ impl SessionIdentity {
             bytes = postcard::to_extend(&time, bytes).unwrap_or_default();
         }
 
-        if let Some(rules) = rules.filter(|rules| rules.falls_through()) {
-            bytes.extend_from_slice(FALL_THROUGH_MARKER);
+        if let Some(rules) = rules.filter(|rules| rules.is_from_backend()) {
+            bytes.extend_from_slice(BACKEND_MARKER);
             bytes = postcard::to_extend(rules.subscription_policies(), bytes).unwrap_or_default();
         }
 
@@ -88,10 +90,10 @@ impl SessionIdentity {
             Err(_) => (None, rest),
         };
 
-        let own_rules = match rest.strip_prefix(FALL_THROUGH_MARKER) {
+        let own_rules = match rest.strip_prefix(BACKEND_MARKER) {
             Some(encoded) => {
                 let policies: Vec<Policy> = postcard::from_bytes(encoded).ok()?;
-                Some(CredentialRules::compile(&policies).ok()?.with_fall_through())
+                Some(CredentialRules::compile(&policies).ok()?.of_backend())
             }
             None => stored.own_rules.as_deref().map(CredentialRules::compile).transpose().ok()?,
         };
@@ -169,10 +171,10 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_fall_through_are_stored_where_earlier_releases_ignore_them() {
+    fn the_rules_of_a_backend_are_stored_last() {
         let policy =
             Policy { name: "p".into(), effect: Effect::Deny, actions: vec![Action::Sub], ..Policy::default_policy() };
-        let own_rules = Some(Arc::new(CredentialRules::compile(&[policy]).unwrap().with_fall_through()));
+        let own_rules = Some(Arc::new(CredentialRules::compile(&[policy]).unwrap().of_backend()));
         let without_rules: &[u8] = &[1, 0, 2, 0, 0, 192, 0, 2, 7, 0, 0, 0];
         let rules: &[u8] = &[1, 1, b'p', 1, 1, 2, 0, 0, 0, 0, 3, 0, 1, 2, 3];
         for (created_after, time) in [(None, Vec::new()), (Some(ClusterTime(300)), vec![0xac_u8, 2])] {

@@ -8,7 +8,7 @@ use crate::{
         refusals::DeniedClient,
     },
     modifiers::Modifiers,
-    permissions::{Permissions, target_client},
+    permissions::Permissions,
     wills::Wills,
 };
 use rollcall_cluster::{CredentialRules, DecidedBy};
@@ -81,7 +81,7 @@ impl Wills {
 
         // Only a refresh changes the rules in a client's credentials, so store their decision on this will, not the
         // rules themselves.
-        if let Some(falls_through) = account.own_rules.as_deref().map(CredentialRules::falls_through) {
+        if let Some(is_from_backend) = account.own_rules.as_deref().map(CredentialRules::is_from_backend) {
             let request = PermissionRequest {
                 qos: message.qos,
                 retain: message.retain,
@@ -100,8 +100,8 @@ impl Wills {
             }
 
             // An empty list keeps the default policy from allowing the will.
-            let default_applies = falls_through && target_client(&message.topic).is_none();
-            account.own_rules = if default_applies { None } else { CredentialRules::compile(&[]).ok().map(Arc::new) };
+            let empty = CredentialRules::compile(&[]).ok();
+            account.own_rules = empty.map(|rules| Arc::new(if is_from_backend { rules.of_backend() } else { rules }));
         }
 
         let identity = SessionIdentity { account: Arc::new(account), source };

@@ -48,15 +48,15 @@ impl SalvagedFeedMessages {
         owner: &SessionIdentity,
         will: &Message,
     ) -> bool {
-        let policies = self.policies.get_or_init(|| CompiledPolicies::new(cluster.stored_policies(), Effect::Deny));
+        let policies = self.policies.get_or_init(|| cluster.compile_policies(Effect::Deny));
         let account = &owner.account;
+        let stored_user = cluster.user(&account.username).filter(|_| account.origin == AccountOrigin::StoredUser);
         let request = AccessRequest {
             action: Action::Pub,
             resource: &will.topic,
             client_id: Some(client_id.as_str()),
             username: &account.username,
-            // Only subscriptions depend on the role.
-            role: Role::Client,
+            role: stored_user.map_or(Role::Client, |user| user.role),
             ip: owner.source.to_canonical(),
             qos: will.qos,
             retain: will.retain,

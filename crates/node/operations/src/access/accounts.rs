@@ -7,7 +7,7 @@ use rollcall_admission::UserSource;
 use rollcall_broker::Broker;
 use rollcall_cluster::{
     ApiToken, CompiledBlockRules, CompiledPolicies, Effect, MOSQUITTO_VARIABLE_HINT, PasswordVerifier, ResourceKey,
-    ScramKeys, User, VerifierKeyId,
+    Role, ScramKeys, User, VerifierKeyId,
 };
 use rollcall_contracts::{ClientCertificate, certificate_id};
 use rollcall_raft::Replication;
@@ -30,6 +30,8 @@ pub struct ReplicatedAccounts {
     replication: Arc<Replication>,
     default_effect: Effect,
     compiled_policies: ArcSwap<CompiledPolicies>,
+    /// The users whose role was not `client` at the last compilation.
+    staff: ArcSwap<BTreeSet<String>>,
     block_rules: ArcSwap<CompiledBlockRules>,
     blocked: BlockedCertificates,
     /// The revision of the access settings from which the policies were last compiled, or 0 before the first
@@ -50,6 +52,7 @@ impl ReplicatedAccounts {
             replication,
             default_effect,
             compiled_policies: ArcSwap::from_pointee(CompiledPolicies::new(&[], default_effect)),
+            staff: ArcSwap::default(),
             block_rules: ArcSwap::default(),
             blocked: BlockedCertificates::new(certificates),
             revision: AtomicU64::new(0),
@@ -84,7 +87,7 @@ impl ReplicatedAccounts {
             return;
         }
 
-        let compiled = CompiledPolicies::new(applied.state.stored_policies(), self.default_effect);
+        let compiled = applied.state.compile_policies(self.default_effect);
         for (name, error) in compiled.compile_errors() {
             tracing::error!(policy = %name, %error, "invalid stored policy; it denies the requests that it names");
         }
@@ -97,6 +100,8 @@ impl ReplicatedAccounts {
             }
         }
 
+        let staff = applied.state.users().values().filter(|user| user.role != Role::Client);
+        self.staff.store(Arc::new(staff.map(|user| user.username.clone()).collect()));
         self.compiled_policies.store(Arc::new(compiled));
         self.revision.store(revision, Ordering::SeqCst);
     }
@@ -119,6 +124,16 @@ impl ReplicatedAccounts {
 impl UserSource for ReplicatedAccounts {
     fn user(&self, username: &str) -> Option<User> {
         self.replication.groups().cluster().replica().read().state.user(username).cloned()
+    }
+
+    fn current_role(&self, username: &str, at_login: Role) -> Role {
+        // Spares the messages of devices the lock of the replica.
+        if at_login == Role::Client && !self.staff.load().contains(username) {
+            return at_login;
+        }
+
+        let applied = self.replication.groups().cluster().replica().read();
+        applied.state.user(username).map_or(at_login, |user| user.role)
     }
 
     fn last_deletion(&self, username: &str) -> Option<ClusterTime> {

@@ -86,8 +86,9 @@ impl RestoreJob {
 
         // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
         let Some(BackupPart::Group { state, .. }) = parts.next().await? else { return Err(RestoreError::Damaged) };
+        let kept = self.replication.groups().config().kept_access;
         let (cluster_offset_ms, mut steps, former_replicas) = decode_blocking(move || {
-            let steps = account_steps(head.id, &state, end_times::correct);
+            let steps = account_steps(head.id, &state, kept, end_times::correct);
             steps.map(|(offset, steps)| (offset, Vec::from_iter(steps), backed_up_replicas(&state)))
         })
         .await?;

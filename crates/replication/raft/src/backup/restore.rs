@@ -109,9 +109,10 @@ enum PartitionItem {
 pub fn account_steps(
     backup: BackupId,
     state: &[u8],
+    kept: rollcall_cluster::KeptAccess,
     adjust: fn(&ClusterState, &mut RestoredItem),
 ) -> Result<(i64, impl Iterator<Item = RestoreStep> + Send + use<>), String> {
-    let state = ClusterState::decode(state).map_err(|e| e.to_string())?;
+    let state = ClusterState::decode(state).map_err(|e| e.to_string())?.with_kept_access(kept);
     let mut items: Vec<_> = state.clone().into_restore_items().collect();
     items.iter_mut().for_each(|item| adjust(&state, item));
     Ok((state.real_time().offset_ms(), split_into_steps(backup, items.into_iter())))
@@ -223,11 +224,17 @@ mod tests {
         let lasts: Vec<bool> = parts.map(|part| part.last).collect();
         assert_eq!(lasts, [false, true]);
 
-        let (_, mut steps) = account_steps(BACKUP, &ClusterState::default().encode().unwrap(), |_, _| {}).unwrap();
+        let (_, mut steps) = account_steps(
+            BACKUP,
+            &ClusterState::default().encode().unwrap(),
+            rollcall_cluster::KeptAccess::NamedClients,
+            |_, _| {},
+        )
+        .unwrap();
         assert_eq!(steps.next(), None);
         assert!(
             partition_parts(BACKUP, b"", RestoreClocks::default()).is_err()
-                && account_steps(BACKUP, b"\x7f", |_, _| {}).is_err()
+                && account_steps(BACKUP, b"\x7f", rollcall_cluster::KeptAccess::NamedClients, |_, _| {}).is_err()
         );
     }
 

@@ -129,11 +129,11 @@ impl ClusterClient {
         let in_use = self.groups.cluster().replica.read().state.format_version_in_use();
 
         match change {
-            // These two changes introduce a new format, and their proposer has already confirmed it with the members.
+            // These changes introduce a new format, and their proposer has already confirmed it with the members.
             // Only this node's own limit remains to be checked.
-            ClusterChange::FoundInboxes { .. } | ClusterChange::AdoptFormat { .. } => {
-                version <= self.groups.format_version_max()
-            }
+            ClusterChange::FoundInboxes { .. }
+            | ClusterChange::AdoptFormat { .. }
+            | ClusterChange::AdoptConfinement { .. } => version <= self.groups.format_version_max(),
             // Every member can read the format in use, and the format of the first release.
             _ => version <= in_use.max(formats::FIRST_RELEASE),
         }

@@ -229,6 +229,9 @@ async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8, missing:
             let asked = members.keys().copied().collect();
             let change = match version {
                 formats::INBOXES => ClusterChange::FoundInboxes { asked },
+                formats::CONFINING_POLICIES if groups.config().predates_confinement => {
+                    ClusterChange::AdoptConfinement { kept: groups.config().kept_access, asked }
+                }
                 _ => ClusterChange::AdoptFormat { version, asked },
             };
 

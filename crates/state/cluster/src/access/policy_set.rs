@@ -40,15 +40,15 @@ impl PolicySet {
             return merged;
         }
 
-        // The default policy matches every request, so a policy after it would never be evaluated.
-        let last = listed.last().filter(|last| {
-            **last == Policy::default_policy() && (!given.contains(&*last.name) || self.policies.contains(last))
-        });
+        // The fallbacks match every request, so they stay last unless the set edits them.
+        let (others, fallbacks) = listed.split_at(Policy::position_for_new(listed));
+        let (last, edited): (Vec<_>, Vec<_>) =
+            fallbacks.iter().partition(|one| !given.contains(&*one.name) || self.policies.contains(one));
 
         let stored = names(listed);
-        let mut remaining = self.policies.iter().filter(|one| Some(*one) != last);
+        let mut remaining = self.policies.iter().filter(|one| !last.contains(one));
         let mut merged = Vec::new();
-        for present in listed.iter().filter(|one| Some(*one) != last) {
+        for present in others.iter().chain(edited) {
             if !given.contains(&*present.name) {
                 merged.push(present);
                 continue;
@@ -62,7 +62,7 @@ impl PolicySet {
             }
         }
 
-        merged.into_iter().chain(remaining).chain(last).cloned().collect()
+        merged.into_iter().chain(remaining).chain(last.iter().copied()).cloned().collect()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::rule::Rule;
 use super::{Action, Effect, Policy, PolicyError};
-use super::{index::RuleIndex, request::AccessRequest};
+use super::{confinement::Confinement, index::RuleIndex, request::AccessRequest};
 use crate::Role;
 use rollcall_expression::ClientInfo;
 
@@ -19,7 +19,7 @@ const ALERTS_AS_EVENT: &str = "$events/alerts";
 pub struct Decision<'p> {
     pub allowed: bool,
     pub by: DecidedBy,
-    /// The name of the deciding rule, or `None` for a superuser or if the default effect applies.
+    /// The name of the deciding or confining rule, if there is one.
     pub rule: Option<&'p str>,
 }
 
@@ -28,6 +28,8 @@ pub struct Decision<'p> {
 pub enum DecidedBy {
     /// The built-in rule for topics to which only the broker may publish.
     ReservedTopics,
+    /// The user is a viewer, which never publishes, and reads messages only where a policy allows it.
+    Role,
     /// The user is a superuser, so policies do not apply.
     Superuser,
     /// A rule that came with the client's credentials, such as an entry in a token's ACL.
@@ -36,6 +38,8 @@ pub enum DecidedBy {
     Policy,
     /// [`Policy::default_policy`], either stored or implied in an older cluster that has no policies.
     BuiltIn,
+    /// No rule matched, and the default policy does not apply: an allow policy names the client, or it has an ACL.
+    Confinement,
     /// No rule matched, so the default effect (allow or deny) applies.
     Default,
 }
@@ -46,10 +50,12 @@ impl DecidedBy {
     pub fn name(self) -> &'static str {
         match self {
             DecidedBy::ReservedTopics => "reserved_topics",
+            DecidedBy::Role => "role",
             DecidedBy::Superuser => "superuser",
             DecidedBy::CredentialRules => "own_rules",
             DecidedBy::Policy => "policy",
             DecidedBy::BuiltIn => "default_policy",
+            DecidedBy::Confinement => "confinement",
             DecidedBy::Default => "default_effect",
         }
     }
@@ -69,6 +75,8 @@ pub enum AnonymousAccess {
 pub struct CompiledPolicies {
     rules: Vec<Rule>,
     index: RuleIndex,
+    /// `None` in a cluster that has not adopted [`rollcall_types::formats::CONFINING_POLICIES`].
+    confinement: Option<Confinement>,
     default_effect: Effect,
     uses_implicit_default: bool,
     compile_errors: Vec<(String, PolicyError)>,
@@ -83,7 +91,10 @@ impl CompiledPolicies {
     pub fn new(policies: &[Policy], default_effect: Effect) -> Self {
         let mut rules = Vec::new();
         let mut compile_errors = Vec::new();
-        for policy in policies.iter().filter(|policy| !policy.is_end_marker()) {
+
+        // Removing the default policy must also close it for the clients that an upgrade has left unconfined.
+        let has_default = policies.contains(&Policy::default_policy());
+        for policy in policies.iter().filter(|one| !one.is_end_marker() && (has_default || !one.is_unconfined())) {
             match Rule::compile(policy) {
                 Ok(rule) => rules.push(rule),
                 Err(error) => {
@@ -95,8 +106,35 @@ impl CompiledPolicies {
             }
         }
 
-        let index = RuleIndex::build(&rules);
-        CompiledPolicies { rules, index, default_effect, uses_implicit_default: policies.is_empty(), compile_errors }
+        CompiledPolicies {
+            index: RuleIndex::build(&rules),
+            rules,
+            confinement: Some(Confinement::new(policies)),
+            default_effect,
+            uses_implicit_default: policies.is_empty(),
+            compile_errors,
+        }
+    }
+
+    /// Compiles another list for the same cluster.
+    #[must_use]
+    pub fn with_list(&self, policies: &[Policy]) -> Self {
+        CompiledPolicies::new(policies, self.default_effect).confining(self.confinement.is_some())
+    }
+
+    /// Until a cluster has stored the policies that keep its clients' access, its default policy stands in for them.
+    #[must_use]
+    pub(crate) fn confining(self, is_confining: bool) -> Self {
+        CompiledPolicies { confinement: self.confinement.filter(|_| is_confining), ..self }
+    }
+
+    /// Returns true if an allow policy names the client of this request, or its login brought an ACL. The action and
+    /// the topic do not matter.
+    #[must_use]
+    pub fn confines(&self, request: &AccessRequest<'_>) -> bool {
+        let request = AccessRequest { action: Action::Sub, ..*request };
+        let is_named = |all: &Confinement| all.policy_for(&request, request.username.is_empty()).is_some();
+        request.credential_rules.is_some() || self.confinement.as_ref().is_some_and(is_named)
     }
 
     #[must_use]
@@ -128,7 +166,11 @@ impl CompiledPolicies {
             Action::Pub | Action::Connect => request.resource,
         };
         if request.action == Action::Pub && is_reserved(topic) {
-            return Decision { allowed: false, by: DecidedBy::ReservedTopics, rule: Some(RESERVED_TOPICS) };
+            return denial(DecidedBy::ReservedTopics, Some(RESERVED_TOPICS));
+        }
+
+        if request.action == Action::Pub && request.role == Role::Viewer {
+            return denial(DecidedBy::Role, None);
         }
 
         if request.superuser {
@@ -153,9 +195,15 @@ impl CompiledPolicies {
             return decision(rule, DecidedBy::CredentialRules);
         }
 
+        // Without confinement, the default policy applies as widely as the policies that an upgrade adds.
+        let fallback = |is_unconfined: bool, name: &'p str| {
+            let confinement = self.confinement.as_ref().filter(|_| !is_unconfined);
+            evaluate_fallback(request, topic, name, confinement, anonymous.is_some())
+        };
+
         let is_explicit_only = anonymous == Some(AnonymousAccess::ExplicitOnly);
         if self.uses_implicit_default && !is_explicit_only {
-            return evaluate_default_policy(request, topic);
+            return fallback(false, DEFAULT_POLICY);
         }
 
         let mut candidates = match as_anyone {
@@ -168,36 +216,79 @@ impl CompiledPolicies {
             false => !is_explicit_only || rule.effect == Effect::Deny,
         };
 
-        let is_deciding = |place: &usize| self.rules.get(*place).is_some_and(|rule| applies(&rule) && decides(&rule));
-        let by_alias = alias.and_then(|alias| self.index.candidates(request, client_id, alias).find(is_deciding));
-        let first = candidates.find(is_deciding).into_iter().chain(by_alias).min();
-        match first.and_then(|place| self.rules.get(place)) {
-            Some(rule) if rule.is_default => evaluate_default_policy(request, topic),
-            Some(rule) => decision(rule, DecidedBy::Policy),
-            None if is_explicit_only || needs_explicit_rule(request) => {
-                Decision { allowed: false, by: DecidedBy::Default, rule: None }
+        // A client that a fallback does not apply to still gets what a later policy allows.
+        let mut withheld = None;
+        let mut evaluate = |position: usize| {
+            let rule = self.rules.get(position).filter(|rule| applies(rule) && decides(rule))?;
+            if !rule.is_default && !rule.is_unconfined {
+                return Some((position, decision(rule, DecidedBy::Policy)));
             }
-            None => self.default_decision(),
-        }
-    }
 
-    fn default_decision(&self) -> Decision<'_> {
-        Decision { allowed: self.default_effect == Effect::Allow, by: DecidedBy::Default, rule: None }
+            // Outside loopback, anonymous clients never had the default policy.
+            let decision = (!is_explicit_only).then(|| fallback(rule.is_unconfined, &rule.name))?;
+            if matches!(decision.by, DecidedBy::Confinement | DecidedBy::Role) {
+                withheld = Some(decision);
+                return None;
+            }
+
+            Some((position, decision))
+        };
+
+        let by_alias = alias.and_then(|alias| self.index.candidates(request, client_id, alias).find_map(&mut evaluate));
+        let first = candidates.find_map(evaluate).into_iter().chain(by_alias).min_by_key(|(position, _)| *position);
+        if let Some(decision) = first.map(|(_, decision)| decision).or(withheld) {
+            return decision;
+        }
+
+        let is_withheld = is_explicit_only || is_hidden_from_viewer(request, topic) || needs_explicit_rule(request);
+        Decision { allowed: self.default_effect == Effect::Allow && !is_withheld, by: DecidedBy::Default, rule: None }
     }
 }
 
-/// An ACL that denies a device's topics and leaves the rest to the default must still protect that device.
+/// An ACL that denies a device's topics and leaves the rest to a default must still protect that device.
 fn needs_explicit_rule(request: &AccessRequest<'_>) -> bool {
     request.credential_rules.is_some() && request.is_point_to_point()
 }
 
-fn evaluate_default_policy<'p>(request: &AccessRequest<'p>, topic: &str) -> Decision<'p> {
-    let is_allow_list = request.credential_rules.is_some_and(|own| !own.falls_through());
-    if (is_allow_list && request.action != Action::Connect) || needs_explicit_rule(request) {
-        return Decision { allowed: false, by: DecidedBy::Default, rule: None };
+/// Reading payloads is a permission that only a policy gives to a viewer.
+fn is_hidden_from_viewer(request: &AccessRequest<'_>, topic: &str) -> bool {
+    request.role == Role::Viewer && request.action == Action::Sub && !is_reserved(topic)
+}
+
+/// Evaluates the default policy or, without `confinement`, a policy that [lifts it](Policy::is_unconfined).
+fn evaluate_fallback<'p>(
+    request: &AccessRequest<'p>,
+    topic: &str,
+    name: &'p str,
+    confinement: Option<&'p Confinement>,
+    is_anonymous: bool,
+) -> Decision<'p> {
+    let by = if name == DEFAULT_POLICY { DecidedBy::BuiltIn } else { DecidedBy::Policy };
+    let allowed = Decision { allowed: true, by, rule: Some(name) };
+
+    // The role grants the events, so no policy for other topics takes them away.
+    let is_event = request.action == Action::Sub && is_reserved(topic);
+    if is_event && request.role >= Role::Viewer {
+        return allowed;
     }
-    let allowed = request.action == Action::Connect || !is_reserved(topic) || request.role >= Role::Viewer;
-    Decision { allowed, by: DecidedBy::BuiltIn, rule: Some(DEFAULT_POLICY) }
+
+    if is_hidden_from_viewer(request, topic) {
+        return denial(DecidedBy::Role, None);
+    }
+
+    let acl = request.credential_rules.filter(|_| request.action != Action::Connect);
+    if acl.is_some_and(|acl| confinement.is_some() || !acl.is_from_backend() || needs_explicit_rule(request)) {
+        return denial(DecidedBy::Confinement, None);
+    }
+
+    match confinement.and_then(|confinement| confinement.policy_for(request, is_anonymous)) {
+        Some(policy) => denial(DecidedBy::Confinement, Some(policy)),
+        None => Decision { allowed: !is_event, ..allowed },
+    }
+}
+
+fn denial(by: DecidedBy, rule: Option<&str>) -> Decision<'_> {
+    Decision { allowed: false, by, rule }
 }
 
 fn decision(rule: &Rule, by: DecidedBy) -> Decision<'_> {

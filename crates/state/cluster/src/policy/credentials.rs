@@ -11,7 +11,7 @@ use serde::Deserialize;
 pub struct CredentialRules {
     pub(super) rules: Vec<Rule>,
     subscription_policies: Box<[Policy]>,
-    falls_through: bool,
+    is_from_backend: bool,
     /// The rules that apply instead to payloads above a size.
     for_larger: Option<Box<(usize, CredentialRules)>>,
     /// Empty, or one entry for each rule.
@@ -29,16 +29,16 @@ impl CredentialRules {
         Ok(CredentialRules {
             rules,
             subscription_policies,
-            falls_through: false,
+            is_from_backend: false,
             for_larger: None,
             modifiers: Box::default(),
         })
     }
 
-    /// Lets the default policy allow the topics that no rule matches. Otherwise it denies them, as for a token.
+    /// Marks the rules of an HTTP or PostgreSQL login, which a policy can [unconfine](Policy::is_unconfined).
     #[must_use]
-    pub fn with_fall_through(self) -> Self {
-        CredentialRules { falls_through: true, ..self }
+    pub fn of_backend(self) -> Self {
+        CredentialRules { is_from_backend: true, ..self }
     }
 
     /// Lets `rules` decide on the messages with more than `payload_bytes`.
@@ -82,10 +82,10 @@ impl CredentialRules {
         }
     }
 
-    /// Returns true if a request that no rule matches is decided as for a client without rules.
+    /// See [`Self::of_backend`].
     #[must_use]
-    pub fn falls_through(&self) -> bool {
-        self.falls_through
+    pub fn is_from_backend(&self) -> bool {
+        self.is_from_backend
     }
 
     /// Returns the uncompiled rules that apply to subscriptions. They are stored with a persistent session.

@@ -7,6 +7,7 @@
 
 mod block;
 mod compiled;
+mod confinement;
 mod credentials;
 mod forwarded_for;
 mod index;
@@ -17,9 +18,11 @@ mod proposed;
 mod request;
 mod rule;
 mod shadowing;
+pub(crate) mod upgrade;
 
 pub use block::{BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CompiledBlockRules};
 pub use compiled::{AnonymousAccess, CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, RESERVED_TOPICS};
+pub use confinement::lifted_confinements;
 pub use credentials::{AclClaim, CredentialRules};
 pub use forwarded_for::client_address;
 pub use modifier::{MessageChanges, Modifier};
@@ -29,6 +32,7 @@ pub use proposed::{ProposedPolicies, PublishProbe};
 pub use request::AccessRequest;
 pub use rollcall_expression::{CertificateFields, MOSQUITTO_VARIABLE_HINT, has_mosquitto_variable};
 pub use shadowing::{UnreachablePolicy, unreachable_policies};
+pub use upgrade::{KeptAccess, UNCONFINED_PREFIX};
 
 use rollcall_expression::{PATTERN_BYTES_MAX, PatternError};
 use serde::{Deserialize, Serialize};
@@ -181,8 +185,8 @@ impl Policy {
     /// Returns the policy that a cluster starts with if none is configured.
     ///
     /// Every user may connect, publish and subscribe, except that events, alerts and `$SYS/#` require the viewer
-    /// role. A user whose token carries rules may publish and subscribe only as those rules allow. This special
-    /// behavior applies only to this exact policy; a modified copy is an ordinary policy.
+    /// role. It gives a viewer no other topic, and none to a client that an allow policy or an ACL confines. This
+    /// special behavior applies only to this exact policy; a modified copy is an ordinary policy.
     #[must_use]
     pub fn default_policy() -> Self {
         Policy {

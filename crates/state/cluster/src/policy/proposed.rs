@@ -25,7 +25,7 @@ pub struct PublishProbe {
 }
 
 impl ProposedPolicies {
-    /// Takes probes from the part of the list that differs, and then from the policies after it.
+    /// Takes probes from the default policy, from the part of the list that differs, and then from the policies after it.
     #[must_use]
     pub fn new(current: &[Policy], stored: Vec<Policy>) -> Self {
         let [old, new] = [current, &stored]
@@ -39,9 +39,14 @@ impl ProposedPolicies {
 
         // A moved policy is at one end of the part that differs.
         let ends = [new.first(), new.last()].into_iter().flatten();
-        let implied = current.is_empty().then(Policy::default_policy);
+
+        // Any allow policy can take the default policy from a client, wherever it is in the list.
+        let has_default = current.is_empty() || current.contains(&Policy::default_policy());
+        let default = (has_default && current != stored).then(Policy::default_policy);
+
         let mut probes = Vec::new();
-        for probe in ends.chain(old.0).chain(new).chain(old.1).copied().chain(&implied).flat_map(probes_of) {
+        let changed = ends.chain(old.0).chain(new).chain(old.1).copied();
+        for probe in default.iter().chain(changed).flat_map(probes_of) {
             if probes.len() < PROBES_MAX && !probes.contains(&probe) {
                 probes.push(probe);
             }

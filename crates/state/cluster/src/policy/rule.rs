@@ -16,6 +16,8 @@ pub(super) struct Rule {
     pub(super) effect: Effect,
     /// True for [`Policy::default_policy`], which has special behavior that its fields cannot express.
     pub(super) is_default: bool,
+    /// See [`Policy::is_unconfined`].
+    pub(super) is_unconfined: bool,
     /// True if the rule applies only to clients without credentials. It then has no user name pattern.
     pub(super) is_for_anonymous: bool,
     pub(super) actions: [bool; 3],
@@ -60,6 +62,7 @@ impl Rule {
             name: policy.name.as_str().into(),
             effect: policy.effect,
             is_default: *policy == Policy::default_policy(),
+            is_unconfined: policy.is_unconfined(),
             is_for_anonymous,
             actions: action_flags(policy),
             username: policy.username.as_deref().filter(|_| !is_for_anonymous).map(TextPattern::parse).transpose()?,
@@ -94,6 +97,7 @@ impl Rule {
             name: policy.name.as_str().into(),
             effect: Effect::Deny,
             is_default: false,
+            is_unconfined: false,
             is_for_anonymous: false,
             actions: action_flags(policy),
             username: None,
@@ -108,11 +112,16 @@ impl Rule {
     }
 
     pub(super) fn matches(&self, request: &AccessRequest<'_>, topic: &str, values: ClientInfo<'_>) -> bool {
+        self.matches_client(request, values)
+            && (request.action == Action::Connect || self.matches_message(request, topic, values))
+    }
+
+    /// Compares the action and the client, but not the topic.
+    pub(super) fn matches_client(&self, request: &AccessRequest<'_>, values: ClientInfo<'_>) -> bool {
         self.actions[request.action as usize]
             && self.username.as_ref().is_none_or(|pattern| self.matches_text(pattern, request.username, values))
             && self.client_id.as_ref().is_none_or(|pattern| self.matches_text(pattern, values.client_id, values))
             && self.network.is_none_or(|network| network.contains(request.ip))
-            && (request.action == Action::Connect || self.matches_message(request, topic, values))
     }
 
     /// Fails closed if the value of a variable is unknown.
@@ -136,7 +145,7 @@ impl Rule {
             && (request.action == Action::Sub || self.retain.matches(request.retain))
             && match self.resources.as_slice() {
                 [] if self.literals.is_empty() => {
-                    self.is_default || self.effect == Effect::Deny || !topic.starts_with('$')
+                    self.is_default || self.is_unconfined || self.effect == Effect::Deny || !topic.starts_with('$')
                 }
                 patterns => {
                     patterns.iter().enumerate().any(for_topic) || self.literals.iter().any(|literal| literal == topic)

@@ -49,6 +49,9 @@ pub fn unreachable_policies(policies: &[Policy]) -> Vec<UnreachablePolicy> {
         let serves_anonymous = later.rule.is_for_anonymous
             || (later.rule.effect == Effect::Deny && later.username == "*" && Some(position) < last_anonymous);
         earlier.retain(|at| entries[*at].includes_clients(later, serves_anonymous));
+
+        // The clients of an allow policy skip the default policy.
+        earlier.retain(|at| !(entries[*at].rule.is_default && later.policy.confines()));
         earlier.sort_unstable();
 
         match deciders(&entries, &earlier, later.policy, &mut budget) {

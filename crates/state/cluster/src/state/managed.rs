@@ -267,10 +267,9 @@ impl ClusterState {
         let others = listed.len() - stored().count();
         let stored_at = listed.iter().position(|policy| import.covers(policy));
 
-        let default_policy = Policy::default_policy();
         let position = (import.position.map(|position| position as usize))
             .or(stored_at)
-            .or_else(|| listed.iter().position(|policy| *policy == default_policy))
+            .or_else(|| listed.iter().position(Policy::is_fallback))
             .map_or(others, |position| position.min(others));
 
         let is_same = stored().eq(&import.policies) && stored_at.is_none_or(|stored_at| stored_at == position);

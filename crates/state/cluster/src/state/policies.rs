@@ -20,12 +20,7 @@ pub(super) fn put(stored: &mut Vec<Policy>, max: usize, policy: Policy) -> Chang
         Some(place) => stored[place] = policy,
         None if policy.is_end_marker() => stored.push(policy),
         None if listed.len() >= max => return Err(limit_reached(max)),
-        None => {
-            // The default policy matches every request, so a policy after it would never be evaluated.
-            let default_is_last = listed.last() == Some(&Policy::default_policy());
-            let end = listed.len() - usize::from(default_is_last);
-            stored.insert(end, policy);
-        }
+        None => stored.insert(Policy::position_for_new(listed), policy),
     }
 
     Ok(ClusterOutcome::Done)

@@ -158,6 +158,7 @@ fn format_1_change_encoding_is_stable() {
         | ClusterChange::Liveness(_)
         | ClusterChange::FoundInboxes { .. }
         | ClusterChange::AdoptFormat { .. }
+        | ClusterChange::AdoptConfinement { .. }
         | ClusterChange::UpgradeHashes(_)
         | ClusterChange::Verifiers(_)
         | ClusterChange::ConfirmInboxes { .. }

@@ -451,6 +451,9 @@ pub struct PolicySetArguments {
     /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Confirm that clients that the policy confined get `default_policy`, and with it every topic.
+    #[arg(long)]
+    pub(crate) widen: bool,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }
@@ -463,6 +466,9 @@ pub struct PolicyRemoveArguments {
     /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Confirm that clients that the policy confined get `default_policy`, and with it every topic.
+    #[arg(long)]
+    pub(crate) widen: bool,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }

@@ -40,6 +40,10 @@ fn path(name: &str) -> String {
     format!("policies/{}", encode_segment(name))
 }
 
+fn with_confirmation(path: &str, widen: bool) -> String {
+    if widen { format!("{path}?widen=true") } else { path.to_owned() }
+}
+
 /// Prints the policy as JSON, the format that `set` accepts. The JSON is indented unless `--json` is given.
 fn show(arguments: &NamedArguments) -> Result<(), Failure> {
     let Received::<Policy> { json: policy, .. } = Api::new(&arguments.api)?.read(&path(&arguments.name))?;
@@ -78,7 +82,7 @@ fn remove(arguments: &PolicyRemoveArguments) -> Result<(), Failure> {
         return policy_report::dry_run(&arguments.api, &json!(change));
     }
 
-    Api::new(&arguments.api)?.delete(&path(name))?;
+    Api::new(&arguments.api)?.delete(&with_confirmation(&path(name), arguments.widen))?;
     let removed = json!({ "name": name, "removed": true });
     output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))?;
 
@@ -123,7 +127,8 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
         return policy_report::dry_run(&arguments.api, &change);
     }
 
-    let is_stored = match api.quiet().send(Method::Post, CHANGES_PATH, &[], &change.to_string()) {
+    let target = with_confirmation(CHANGES_PATH, arguments.widen);
+    let is_stored = match api.quiet().send(Method::Post, &target, &[], &change.to_string()) {
         Ok(body) => {
             findings::print(&serde_json::from_slice::<PolicyChangeResult>(&body).unwrap_or_default().findings);
             true

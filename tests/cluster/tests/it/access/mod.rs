@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod authenticators;
 mod client_id_rules;
 mod client_ids;
+pub(crate) mod confinement;
 mod deleted_users;
 pub(crate) mod device_identities;
 mod device_sheets;

@@ -1,6 +1,7 @@
 //! Changes from the management API: conditions, repeats, the record of changes, what expires, and the last administrator.
 
 pub(crate) mod certificates;
+mod confinement;
 mod deadlines;
 mod imports;
 mod manifests;

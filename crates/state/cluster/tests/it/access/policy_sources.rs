@@ -86,8 +86,8 @@ fn policy_sources_are_evaluated_in_order() {
             DecidedBy::BuiltIn,
             Some("default_policy"),
         ),
-        ("own rules bound it", &none, false, Some(&own), (publish, "x"), false, DecidedBy::Default, None),
-        ("in reading, too", &none, false, Some(&own), (subscribe, "x"), false, DecidedBy::Default, None),
+        ("own rules bound it", &none, false, Some(&own), (publish, "x"), false, DecidedBy::Confinement, None),
+        ("in reading, too", &none, false, Some(&own), (subscribe, "x"), false, DecidedBy::Confinement, None),
         (
             "own denial",
             &none,
@@ -276,20 +276,16 @@ fn eq_matches_only_the_same_text_and_an_allow_list_denies_the_rest() {
 }
 
 #[test]
-fn rules_that_fall_through_leave_other_topics_to_the_policies() {
+fn an_acl_confines_its_login_whichever_authenticator_supplied_it() {
     let token = claims(r#"[{"permission":"deny","action":"all","topic":"secret"}]"#).unwrap();
-    let service = token.clone().with_fall_through();
-    for (list, has_default) in
-        [(Vec::new(), true), (Policy::initial_list(Vec::new()), true), (vec![Policy::end_of_list()], false)]
-    {
+    let service = token.clone().of_backend();
+    for list in [Vec::new(), Policy::initial_list(Vec::new()), vec![Policy::end_of_list()]] {
         let policies = CompiledPolicies::new(&list, Effect::Deny);
         for action in [Action::Pub, Action::Sub] {
-            for (rules, topic, allowed) in
-                [(&service, "other", has_default), (&service, "secret", false), (&token, "other", false)]
-            {
+            for (rules, topic) in [(&service, "other"), (&service, "secret"), (&token, "other")] {
                 let decision =
                     policies.decide(&AccessRequest { credential_rules: Some(rules), ..request(action, topic) });
-                assert_eq!(decision.allowed, allowed, "{action:?} {topic}");
+                assert!(!decision.allowed, "{action:?} {topic}");
             }
         }
     }
@@ -298,7 +294,7 @@ fn rules_that_fall_through_leave_other_topics_to_the_policies() {
 #[test]
 fn an_acl_allows_point_to_point_messages_only_if_it_names_them() {
     let acl = CredentialRules::compile(&[rule("own", Effect::Allow, &[Action::Pub], &["a/#", "a/p2p/lamp", "+/+/+"])]);
-    let acl = acl.unwrap().with_fall_through();
+    let acl = acl.unwrap().of_backend();
     let grant = rule("grant", Effect::Allow, &[Action::Pub], &["a/#"]);
     for (list, is_granted) in [(Vec::new(), false), (vec![Policy::end_of_list()], false), (vec![grant], true)] {
         let policies = CompiledPolicies::new(&list, Effect::Allow);

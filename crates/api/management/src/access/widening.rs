@@ -1,0 +1,26 @@
+//! Rejects a change of policies that gives confined clients the default policy, unless the caller confirms it.
+//!
+//! Such a change looks like a revocation, but opens every topic.
+
+use crate::{call::Call, check::ChangeSet};
+use actix_http::StatusCode;
+use rollcall_cluster::ManagedChange;
+use rollcall_http_gateway::error_response::Problem;
+
+const CONFIRMATION: &str = "widen=true";
+const WIDENS_ACCESS: Problem = Problem::new(
+    StatusCode::CONFLICT,
+    "widens_access",
+    "nothing was changed: clients that an allow policy confines would get default_policy, which allows every topic. \
+     To take their access away, change that policy's effect to deny, or remove default_policy. To give them every \
+     topic, add --widen (in the API, ?widen=true)",
+);
+
+pub(crate) fn ensure_confirmed(call: &Call<'_>, change: &ManagedChange) -> Result<(), Problem> {
+    if call.query.as_deref().is_some_and(|query| query.split('&').any(|pair| pair == CONFIRMATION)) {
+        return Ok(());
+    }
+
+    let changes = call.read_state(|state| ChangeSet::of(state, change))?;
+    if changes.is_some_and(|changes| !changes.lifted_confinements().is_empty()) { Err(WIDENS_ACCESS) } else { Ok(()) }
+}
