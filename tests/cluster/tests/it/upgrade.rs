@@ -12,7 +12,9 @@
 mod devices;
 mod full_stop;
 pub(crate) mod load;
+mod policies;
 mod refused;
+mod released_data;
 mod stored;
 
 use crate::common::{cli, next_message, outcome, size};

@@ -9,7 +9,8 @@ use crate::step::{Step, StepTimeout};
 
 /// CI skips these slow tests, and runs the same faults in the simulation, on a smaller cluster or with fewer seeds.
 /// `verify` and the campaign run them.
-const LONG_TESTS: [&str; 33] = [
+const LONG_TESTS: [&str; 34] = [
+    "upgrade::policies::",
     "fleet_mutants::",
     "seeds::no_seed_breaks_a_promise",
     "a_large_cluster_loses_four_nodes",
