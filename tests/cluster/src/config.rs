@@ -51,6 +51,8 @@ pub struct Options {
     pub alone: Option<&'static str>,
     /// Omits the settings from `partitions` to `shared_strategy`, so that the server's defaults apply.
     pub server_defaults: bool,
+    /// Whether the configuration has `cluster.secret`.
+    pub has_secret: bool,
 }
 
 impl Options {
@@ -91,6 +93,7 @@ impl Default for Options {
             program: None,
             alone: None,
             server_defaults: false,
+            has_secret: true,
         }
     }
 }
@@ -123,6 +126,8 @@ pub fn toml(options: &Options, name: &str, data_dir: &Path, own: &Addresses, see
     ]
     .map(|lines| if options.server_defaults { String::new() } else { lines });
 
+    let secret = if options.has_secret { r#"secret = "a secret of the scenarios""# } else { "" };
+
     let mut text = String::new();
     write!(
         text,
@@ -136,7 +141,7 @@ name = "scenarios"
 seeds = [{seeds}]
 expect_nodes = {nodes}
 {cluster_settings}
-secret = "a secret of the scenarios"
+{secret}
 
 [listeners]
 mqtt = "{mqtt}"

@@ -210,6 +210,12 @@ impl Node {
         kill_process(Pid::from_child(child), signal).expect("a signal reaches the node");
     }
 
+    /// The configuration file.
+    #[must_use]
+    pub fn config(&self) -> &Path {
+        &self.config
+    }
+
     /// The file that the log goes to.
     #[must_use]
     pub fn log(&self) -> &Path {

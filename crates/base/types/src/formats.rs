@@ -139,3 +139,5 @@ pub const ALERT_DETAILS: u8 = 10;
 // Release 0.7.0
 /// An allow policy takes the default policy from the clients that it names.
 pub const CONFINING_POLICIES: u8 = 11;
+/// Nodes neither dial nor accept clear text.
+pub const ENCRYPTED_MESH: u8 = 11;

@@ -89,7 +89,8 @@ impl Node {
     fn new(id: u64) -> Node {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let config = MeshConfig::new(listener, address, "lab".to_owned(), NodeName(format!("n{id}")));
+        let mut config = MeshConfig::new(listener, address, "lab".to_owned(), NodeName(format!("n{id}")));
+        config.secret = Some("a secret".to_owned());
         let answers = Arc::new(Answers::default());
         let mesh = Arc::new(Mesh::start(config, answers.clone(), Arc::new(NoHello)).unwrap());
         mesh.identify(NodeId(id), "c1".to_owned());

@@ -23,6 +23,8 @@ const ADMIN_PASSWORD_FILE: &str = "ROLLCALL_ADMIN_PASSWORD_FILE";
 /// This setting has no configuration key, because the Helm chart also sets it for older images, which reject unknown
 /// keys.
 const ADMIN_FIREWALLED: &str = "ROLLCALL_ADMIN_FIREWALLED";
+/// Set by the Helm chart. It has no configuration key, so older images ignore it.
+const SHARED_SEEDS: &str = "ROLLCALL_SHARED_SEEDS";
 /// For tests; it has no configuration key.
 const SIMULATE_UPGRADE: &str = "ROLLCALL_TEST_SIMULATE_UPGRADE";
 /// The default of `node.stop_timeout_s`. The Helm chart and the systemd unit set it; older images ignore it, whereas
@@ -48,6 +50,7 @@ pub(crate) struct EnvOnlySettings {
     pub(crate) admin_password: Option<Secret>,
     pub(crate) admin_password_file: Option<PathBuf>,
     pub(crate) admin_firewalled: bool,
+    pub(crate) shared_seeds: bool,
     pub(super) simulate_upgrade: bool,
     pub(crate) volume_bytes: Option<u64>,
 }
@@ -76,6 +79,7 @@ pub(crate) fn apply(
                 None => merged.problems.push(format!("{VOLUME_SIZE} must be a size such as 8Gi, not {value:?}")),
             },
             SIMULATE_UPGRADE => special.simulate_upgrade = value == "1",
+            SHARED_SEEDS => special.shared_seeds = value == "true",
             STOP_TIMEOUT => set_default(merged, "node.stop_timeout_s", &value, STOP_TIMEOUT),
             ADMIN_FIREWALLED => match value.to_ascii_lowercase().parse() {
                 Ok(firewalled) => special.admin_firewalled = firewalled,

@@ -49,6 +49,7 @@ impl Config {
         config.auth.admin_password = special.admin_password;
         config.node.volume_bytes = special.volume_bytes;
         config.listeners.admin_firewalled = special.admin_firewalled;
+        config.cluster.shared_seeds = special.shared_seeds;
         config.cluster.simulate_upgrade = special.simulate_upgrade;
         config.outbound.proxies = Proxies::new(config.outbound.use_proxy, &variables)
             .map_err(|problem| ConfigError::Invalid { problems: vec![problem] })?;

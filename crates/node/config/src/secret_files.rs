@@ -2,7 +2,26 @@
 
 use crate::{config::Config, error::ConfigError, secret::Secret, sections::cluster::ClusterConfig};
 use rollcall_text_files::{SecretFile, secret_warning};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+const GENERATED_SECRET_FILE: &str = "cluster-secret";
+
+impl Config {
+    /// Returns the file in which a node without credentials keeps the secret that it has generated.
+    #[must_use]
+    pub fn generated_secret_file(&self) -> PathBuf {
+        self.node.data_dir.join(GENERATED_SECRET_FILE)
+    }
+
+    /// Sets `cluster.secret` to the generated secret.
+    ///
+    /// # Errors
+    /// Fails if the file is missing, unreadable or empty.
+    pub fn read_generated_secret(&mut self) -> Result<(), ConfigError> {
+        self.cluster.secret = Some(read_secret("the generated cluster secret", &self.generated_secret_file())?);
+        Ok(())
+    }
+}
 
 /// Reads the secret files that the configuration and the environment name. Setting a secret both inline and as a file
 /// is an error, because it would be unclear which one applies.

@@ -227,7 +227,7 @@ impl Validator {
         }
     }
 
-    /// Checks the mesh settings. Nodes that do not authenticate each other are restricted to loopback.
+    /// Checks the mesh settings. Only a single node on loopback may generate its own secret.
     fn check_mesh(&mut self, config: &Config) {
         let cluster = &config.cluster;
         if cluster.secret.as_ref().is_some_and(|secret| secret.reveal().is_empty()) {
@@ -265,9 +265,9 @@ impl Validator {
         } else {
             Some(format!("listeners.mesh is {}", config.listeners.mesh))
         };
-        let Some(outside) = outside else { return };
+        let Some(outside) = outside else { return self.check_loopback_seeds(config) };
 
-        if cluster.secret.is_none() && cluster.tls.is_none() {
+        if !cluster.has_credentials() {
             self.add_error(format!(
                 "{outside}, which is not loopback: set cluster.secret (the same on all nodes) or [cluster.tls], so that \
                  only your own nodes can join"
@@ -279,6 +279,21 @@ impl Validator {
             self.add_error(format!(
                 "node.advertise_host is {host}, a loopback address that other nodes cannot reach; set it to \
                  the host name or address of this node"
+            ));
+        }
+    }
+
+    fn check_loopback_seeds(&mut self, config: &Config) {
+        let cluster = &config.cluster;
+        let is_other =
+            |seed: &&String| split_host_port(seed).is_some_and(|(_, port)| port != config.listeners.mesh.port());
+
+        if !cluster.has_credentials()
+            && let Some(seed) = cluster.seeds.iter().find(is_other)
+        {
+            self.add_error(format!(
+                "cluster.seeds lists another node, {seed}: set cluster.secret to the same value on all nodes, such as \
+                 the output of `openssl rand -hex 32`"
             ));
         }
     }

@@ -4,6 +4,7 @@
 use crate::{
     limit_overrides::{self, LeaderLimits},
     memory::ProcessMemory,
+    peers::clear_text,
     settings,
 };
 use rollcall_admission::Admission;
@@ -27,13 +28,13 @@ use rollcall_operations::{
         settings::is_scram_enabled,
         sso::{single_sign_on, watch_identity_providers},
     },
-    alarms::{AlarmMonitor, AlarmSources, seeds::SeedCheck},
+    alarms::{AlarmMonitor, AlarmSources},
     archive::MonitoringArchive,
     audit_logger,
     backup::create::ReplicatedBackups,
     disk::SpoolSpaceMonitor,
     errors::StartError,
-    membership::{join_readiness::JoinReadiness, management::ReplicatedMembership},
+    membership::{join_readiness::JoinReadiness, management::ReplicatedMembership, seed_check::SeedCheck},
     node_status::{NodeMonitor, NodeStatusSources},
     quota::{member_sizes::MemberSizes, rate_share::NodeQuota},
     rebalance::ConnectionRebalancer,
@@ -71,6 +72,7 @@ pub(crate) struct ComponentInputs<'a> {
 pub(crate) struct Components {
     /// The stored format of the release that bootstrapped the cluster, if it is recorded.
     pub(crate) initial_format: Option<u8>,
+    pub(crate) seed_check: Arc<SeedCheck>,
     pub(crate) store: Arc<Store>,
     pub(crate) member: Arc<Member>,
     pub(crate) join_readiness: Arc<JoinReadiness>,
@@ -130,6 +132,7 @@ impl Components {
         let endings = Arc::new(connections.clone());
         let replication = Replication::start(me, topology, store.clone().into(), mesh.clone(), endings, groups).await?;
         maintenance.spawn(audit_logger::run(replication.clone(), config.node.data_dir.clone()));
+        maintenance.spawn(clear_text::forbid_after_upgrade(replication.clone(), mesh.clone(), directory.clone()));
         maintenance.spawn(sizes.clone().run(replication.clone()));
 
         let gate = Arc::new(NodeLeaseGate::new(member.lease, member.pause_ms));
@@ -203,6 +206,8 @@ impl Components {
         member.replication.follow_feeds(&[member.feed_reader()]);
 
         let join_readiness = Arc::new(JoinReadiness::new(member.replication.groups().clone(), directory.clone())?);
+        let hello = settings::hello(config, rejoin_request.directory);
+        let seed_check = Arc::new(SeedCheck::new(mesh.clone(), member.replication.clone(), &config.cluster, hello));
         let archive = Arc::new(MonitoringArchive::open(directory, member.replication.clone()));
         let counters = alarm_sources.counters.clone();
         let status_sources = NodeStatusSources {
@@ -230,11 +235,7 @@ impl Components {
             alarms: Arc::new(AlarmMonitor::new(
                 config,
                 alarm_sources,
-                SeedCheck::new(
-                    mesh.clone(),
-                    config.cluster.seeds.clone(),
-                    settings::hello(config, rejoin_request.directory),
-                ),
+                seed_check.clone(),
                 member.clone(),
                 mesh.clone(),
                 integration.clone(),
@@ -245,6 +246,7 @@ impl Components {
             store,
             member,
             join_readiness,
+            seed_check,
             forwarder,
             streams,
             accounts,

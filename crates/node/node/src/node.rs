@@ -13,7 +13,7 @@ use crate::{
     ignored_settings,
     listeners::NodeListeners,
     metrics_text, open_files,
-    peers::{calls::PeerCallDispatcher, certificates},
+    peers::{calls::PeerCallDispatcher, certificates, clear_text, generated_secret},
     proxy_log,
     readiness::{LogHooks, NodeReadiness},
     settings, tls_files,
@@ -116,12 +116,15 @@ impl Node {
         methods: Vec<Arc<dyn EnhancedAuthenticator>>,
     ) -> Result<Node, StartError> {
         let shown_settings = effective_settings(&loaded);
-        let config = loaded.config;
+        let mut config = loaded.config;
         config.validate()?;
         let metrics = metrics_text::renderer();
         // Validate the settings now, so that invalid ones stop the node before it becomes a cluster member.
         settings::lease_terms(&config)?;
         let directory = DataDirectory::open(&config.node.data_dir)?;
+        let has_shared_credentials = config.cluster.has_credentials();
+        generated_secret::load_or_create(&mut config)?;
+
         proxy_log::log_routes(&config.outbound.proxies);
         let mut authenticators = Authenticators::from_config(&config.auth, &config.outbound.proxies)?;
         let key_sets = std::mem::take(&mut authenticators.remote_key_sets);
@@ -173,6 +176,7 @@ impl Node {
 
         let mut mesh = settings::mesh(&config);
         mesh.tls = mesh_files.as_ref().map(|files| Arc::unwrap_or_clone(files.current()));
+        mesh.allow_clear_text = clear_text::is_allowed(&directory)?;
         mesh.connections_max = files.mesh_connections_max();
 
         let mesh = Arc::new(Mesh::start(mesh, calls, advertised_hello.clone())?);
@@ -182,7 +186,7 @@ impl Node {
         let stop = CancellationToken::new();
         let leaving = Arc::new(watch::Sender::new(false));
         let startup = Startup {
-            second_cluster: SecondClusterGuard::new(&config, &mesh),
+            second_cluster: SecondClusterGuard::new(&config, &mesh, has_shared_credentials),
             readiness: Arc::clone(&readiness),
             config,
             shown_settings,
@@ -573,6 +577,10 @@ impl Startup {
             stop,
         )
         .await?;
+
+        if !clear_text::is_allowed(&self.directory)? {
+            self.mesh.forbid_clear_text();
+        }
 
         self.advertise_cluster(mine, &founding)?;
         Ok((me, founding))

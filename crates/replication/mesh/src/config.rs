@@ -9,7 +9,7 @@ use crate::{
 use rollcall_types::NodeName;
 use std::{
     fmt,
-    net::{IpAddr, SocketAddr, TcpListener},
+    net::{SocketAddr, TcpListener},
     sync::Arc,
 };
 
@@ -21,12 +21,14 @@ pub struct MeshConfig {
     pub seeds: Vec<String>,
     /// The cluster name, 1 to 255 bytes. Peers with a different name are rejected.
     pub cluster_name: String,
-    /// The cluster secret. Peers authenticate by challenge-response, so it is never sent. It does not encrypt traffic.
+    /// The cluster secret, which is never sent. Without `tls` it is required, and the certificates derive from it.
     pub secret: Option<String>,
     /// Other secrets that are valid during a rotation. Two nodes connect if they have any secret in common.
     pub accepted_secrets: Vec<String>,
-    /// Enables mutual TLS.
+    /// Certificates from the operator's CA.
     pub tls: Option<MeshTls>,
+    /// Whether peers of releases up to 0.6.0 may use clear text, until [`crate::Mesh::forbid_clear_text`] is called.
+    pub allow_clear_text: bool,
     pub identity: NodeIdentity,
     /// The maximum number of queued or unanswered calls per link, at least 1. Further calls fail with
     /// `CallError::Full`.
@@ -69,15 +71,6 @@ pub enum Listen {
     Bound(TcpListener),
 }
 
-impl Listen {
-    fn address(&self) -> Result<SocketAddr, ConfigError> {
-        match self {
-            Listen::Address(address) => Ok(*address),
-            Listen::Bound(listener) => listener.local_addr().map_err(|e| ConfigError::Listener(e.to_string())),
-        }
-    }
-}
-
 impl From<SocketAddr> for Listen {
     fn from(address: SocketAddr) -> Self {
         Listen::Address(address)
@@ -117,26 +110,16 @@ pub enum ConfigError {
     ClusterNameTooLong,
     #[error("the cluster's secret is empty: set `secret` in [cluster], or leave it out")]
     EmptySecret,
-    /// An address is reachable from other machines, but neither a secret nor TLS is configured.
-    #[error(
-        "mesh address `{address}` is reachable from other machines without authentication: set `secret` in \
-         [cluster] or the files of [cluster.tls], or use only loopback mesh addresses"
-    )]
-    Unprotected {
-        /// The address that is not loopback.
-        address: String,
-    },
+    #[error("nodes cannot authenticate each other: set `secret` in [cluster] or the files of [cluster.tls]")]
+    NoCredentials,
     #[error("invalid mesh address `{0}`: expected host:port")]
     BadAddress(String),
     #[error("call_queue_max is {0}; it must be between 1 and {CALL_QUEUE_MAX_MAX}")]
     QueueSize(usize),
-    /// The local address of the bound listener cannot be read.
-    #[error("the mesh listener cannot be used: {0}")]
-    Listener(String),
 }
 
 impl MeshConfig {
-    /// Creates a configuration with default limits, no secret and no TLS.
+    /// Creates a configuration with default limits. The caller must add a secret or certificates.
     #[must_use]
     pub fn new(listen: impl Into<Listen>, advertise: String, cluster_name: String, name: NodeName) -> Self {
         MeshConfig {
@@ -147,6 +130,7 @@ impl MeshConfig {
             secret: None,
             accepted_secrets: Vec::new(),
             tls: None,
+            allow_clear_text: false,
             identity: NodeIdentity { name },
             call_queue_max: CALL_QUEUE_MAX_DEFAULT,
             connections_max: CONNECTIONS_MAX_DEFAULT,
@@ -154,13 +138,6 @@ impl MeshConfig {
         }
     }
 
-    /// Returns true if peers must authenticate with a secret or TLS.
-    #[must_use]
-    pub fn is_protected(&self) -> bool {
-        self.secret.is_some() || self.tls.is_some()
-    }
-
-    /// Validates the configuration. Without a secret or TLS, every address must be loopback.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if self.cluster_name.is_empty() {
             return Err(ConfigError::NoClusterName);
@@ -178,16 +155,12 @@ impl MeshConfig {
             return Err(ConfigError::QueueSize(self.call_queue_max));
         }
 
-        let listen = self.listen.address()?;
-        for address in self.seeds.iter().chain([&self.advertise]) {
-            let (host, _) = split_address(address)?;
-            if !self.is_protected() && !is_loopback_host(host) {
-                return Err(ConfigError::Unprotected { address: address.clone() });
-            }
+        if self.secret.is_none() && self.tls.is_none() {
+            return Err(ConfigError::NoCredentials);
         }
 
-        if !self.is_protected() && !is_loopback(listen.ip()) {
-            return Err(ConfigError::Unprotected { address: listen.to_string() });
+        for address in self.seeds.iter().chain([&self.advertise]) {
+            split_address(address)?;
         }
 
         Ok(())
@@ -215,16 +188,6 @@ pub(crate) fn is_dialable(address: &str) -> bool {
         && split_address(address).is_ok_and(|(_, port)| port != 0)
 }
 
-pub(crate) fn is_loopback(address: IpAddr) -> bool {
-    address.to_canonical().is_loopback()
-}
-
-/// Returns true for a loopback IP address or `localhost`. Other names do not count, because they may resolve to any
-/// address.
-fn is_loopback_host(host: &str) -> bool {
-    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(is_loopback)
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -245,34 +208,16 @@ mod tests {
     }
 
     #[test]
-    fn without_secret_or_tls_every_address_must_be_loopback() {
-        assert_eq!(config("127.0.0.1:0", "localhost:7400").validate(), Ok(()));
-        assert_eq!(config("[::1]:0", "[::1]:7400").validate(), Ok(()));
+    fn a_secret_or_certificates_are_required_even_on_loopback() {
+        let mut config = config("127.0.0.1:0", "localhost:7400");
+        assert_eq!(config.validate(), Err(ConfigError::NoCredentials));
 
-        let mut open = vec![
-            config("0.0.0.0:0", "127.0.0.1:7400"),
-            config("127.0.0.1:0", "n1.example:7400"),
-            config("127.0.0.1:0", "10.0.0.1:7400"),
-        ];
+        config.secret = Some("change-me".to_owned());
+        assert_eq!(config.validate(), Ok(()));
 
-        let mut seeds = config("127.0.0.1:0", "127.0.0.1:7400");
-        seeds.seeds = vec!["127.0.0.1:7401".to_owned(), "n2:7400".to_owned()];
-        open.push(seeds);
-
-        for mut config in open {
-            let refusal = config.validate().unwrap_err();
-            assert!(matches!(refusal, ConfigError::Unprotected { .. }), "{refusal}");
-
-            let text = refusal.to_string();
-            assert!(text.contains("`secret` in [cluster]") && text.contains("[cluster.tls]"), "{text}");
-
-            config.secret = Some("change-me".to_owned());
-            assert_eq!(config.validate(), Ok(()));
-
-            config.secret = None;
-            config.tls = Some(MeshTls { ca: Vec::new(), cert: Vec::new(), key: Vec::new() });
-            assert_eq!(config.validate(), Ok(()));
-        }
+        config.secret = None;
+        config.tls = Some(MeshTls { ca: Vec::new(), cert: Vec::new(), key: Vec::new() });
+        assert_eq!(config.validate(), Ok(()));
     }
 
     #[test]

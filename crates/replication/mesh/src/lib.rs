@@ -1,4 +1,4 @@
-//! RPC between the nodes of a cluster: authenticated links, multiplexed calls and chunked snapshot transfer.
+//! RPC between the nodes of a cluster: links with mutual TLS, multiplexed calls and chunked snapshot transfer.
 //!
 //! Each node dials every other node and sends its calls on that outbound link, so each pair of nodes has two
 //! connections. If one is missing, calls use the other in reverse. If both are missing, a third node relays the calls.

@@ -60,6 +60,10 @@ pub(crate) const HEADER_BYTES_MAX: u32 = 16 * 1024;
 /// The delay before the listener retries after an accept error.
 pub(crate) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
+/// The size of a connection's read buffer.
+pub(crate) const READ_BUFFER_BYTES: usize = 32 * 1024;
+/// The connect timeout for each resolved address.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The total time allowed to resolve, connect, authenticate and open a link.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of resolved addresses that one dial attempt tries.

@@ -1,16 +1,16 @@
 //! The state shared by all parts of the mesh: the node's identity, the handlers and the shutdown token.
 
 use crate::{
-    config::{MeshTls, is_loopback},
     limits::{NO_LINK_LOG_INTERVAL, SNAPSHOT_RECEIVE_CONCURRENCY},
     metrics::Metrics,
     resolve::Resolve,
     secret::Secret,
+    transport::tls::TlsContext,
 };
 use parking_lot::Mutex;
 use rollcall_contracts::PeerHandler;
 use rollcall_types::{NodeId, NodeName};
-use std::{net::IpAddr, sync::Arc};
+use std::sync::Arc;
 use tokio::{
     sync::{Semaphore, watch},
     time::Instant,
@@ -54,7 +54,9 @@ pub(crate) struct LocalNode {
     pub(crate) secrets: Vec<Secret>,
     /// When a dialled node last rejected all of them.
     pub(crate) secrets_rejected_at: Mutex<Option<Instant>>,
-    pub(crate) tls: watch::Sender<Option<MeshTls>>,
+    pub(crate) tls: Mutex<TlsContext>,
+    /// Cancelled once no peer can need clear text.
+    pub(crate) clear_text_forbidden: CancellationToken,
     pub(crate) call_queue_max: usize,
     pub(crate) resolver: Arc<dyn Resolve>,
     pub(crate) handler: Arc<dyn PeerHandler>,
@@ -74,7 +76,7 @@ pub(crate) struct Dependencies {
     pub(crate) advertise: String,
     pub(crate) cluster_name: String,
     pub(crate) secrets: Vec<Secret>,
-    pub(crate) tls: Option<MeshTls>,
+    pub(crate) tls: TlsContext,
     pub(crate) call_queue_max: usize,
     pub(crate) resolver: Arc<dyn Resolve>,
     pub(crate) handler: Arc<dyn PeerHandler>,
@@ -89,7 +91,8 @@ impl LocalNode {
             cluster_name: parts.cluster_name,
             secrets: parts.secrets,
             secrets_rejected_at: Mutex::default(),
-            tls: watch::Sender::new(parts.tls),
+            tls: Mutex::new(parts.tls),
+            clear_text_forbidden: CancellationToken::new(),
             call_queue_max: parts.call_queue_max,
             resolver: parts.resolver,
             handler: parts.handler,
@@ -108,9 +111,12 @@ impl LocalNode {
         self.identity.borrow().clone()
     }
 
-    /// Returns true if this node may connect to the address. Without a secret or TLS, only loopback is allowed.
-    pub(crate) fn may_connect_to(&self, address: IpAddr) -> bool {
-        !self.secrets.is_empty() || self.tls.borrow().is_some() || is_loopback(address)
+    pub(crate) fn tls(&self) -> TlsContext {
+        self.tls.lock().clone()
+    }
+
+    pub(crate) fn allows_clear_text(&self) -> bool {
+        !self.clear_text_forbidden.is_cancelled()
     }
 
     /// Logs a rejected inbound connection, with rate-limited warnings. Without this, a wrong secret would be visible

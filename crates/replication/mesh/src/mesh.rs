@@ -15,7 +15,10 @@ use crate::{
     secret::Secret,
     server::listen,
     snapshot::{self, OutgoingSnapshot},
-    transport::dial,
+    transport::{
+        dial,
+        tls::{CertificateSource, TlsContext},
+    },
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -41,6 +44,8 @@ pub enum MeshError {
     Listen { address: String, source: io::Error },
     #[error("the files of [cluster.tls] cannot be used: {0}")]
     Tls(String),
+    #[error("cannot derive certificates from the cluster secret: {0}")]
+    Derivation(String),
     #[error("the mesh must be started within a tokio runtime")]
     NoRuntime,
 }
@@ -54,7 +59,7 @@ pub struct Mesh {
 impl MeshTls {
     /// Checks that the CA, the certificate and the key form a valid TLS configuration.
     pub fn check(&self) -> Result<(), String> {
-        listen::check(self).map_err(|error| dial::format_error_chain(&error))
+        TlsContext::from_files(self).map(drop)
     }
 }
 
@@ -74,6 +79,12 @@ impl Mesh {
             return Err(MeshError::NoRuntime);
         }
 
+        let secrets: Vec<&str> = config.secret.iter().chain(&config.accepted_secrets).map(String::as_str).collect();
+        let tls = match &config.tls {
+            Some(files) => TlsContext::from_files(files).map_err(MeshError::Tls)?,
+            None => TlsContext::from_secrets(&secrets).map_err(MeshError::Derivation)?,
+        };
+
         let listener = bind(config.listen)?;
         let failed = |source| MeshError::Listen { address: "the bound listener".to_owned(), source };
         let address = listener.local_addr().map_err(failed)?;
@@ -81,16 +92,20 @@ impl Mesh {
             name: config.identity.name,
             advertise: config.advertise,
             cluster_name: config.cluster_name,
-            secrets: config.secret.iter().chain(&config.accepted_secrets).map(|text| Secret::new(text)).collect(),
-            tls: config.tls,
+            secrets: secrets.into_iter().map(Secret::new).collect(),
+            tls,
             call_queue_max: config.call_queue_max,
             resolver: config.resolver,
             handler,
             hello,
         })));
 
-        let server = listen::server(&links.local).map_err(|e| MeshError::Tls(dial::format_error_chain(&e)))?;
-        links.local.tasks.spawn(listen::run(Arc::clone(&links), listener, server, config.connections_max));
+        // With `[cluster.tls]`, earlier releases use TLS too.
+        if !config.allow_clear_text || config.tls.is_some() {
+            links.local.clear_text_forbidden.cancel();
+        }
+
+        links.local.tasks.spawn(listen::run(Arc::clone(&links), listener, config.connections_max));
         links.local.tasks.spawn(choice::run(Arc::clone(&links)));
         links.local.tasks.spawn(discovery::run(Arc::clone(&links), config.seeds));
         Ok(Mesh { links, address })
@@ -126,15 +141,20 @@ impl Mesh {
     /// Replaces the certificates for new connections. Existing connections stay open.
     ///
     /// # Errors
-    /// Fails if the certificates are invalid or the mesh was started without TLS. The previous certificates stay in
-    /// use.
+    /// Fails if the certificates are invalid or the mesh was started without certificate files. The previous
+    /// certificates stay in use.
     pub fn renew_tls(&self, tls: MeshTls) -> Result<(), MeshError> {
-        if self.links.local.tls.borrow().is_none() {
-            return Err(MeshError::Tls("the mesh was started without TLS".to_owned()));
+        if self.links.local.tls().source != CertificateSource::Files {
+            return Err(MeshError::Tls("the mesh was started without them".to_owned()));
         }
-        tls.check().map_err(MeshError::Tls)?;
-        self.links.local.tls.send_replace(Some(tls));
+
+        *self.links.local.tls.lock() = TlsContext::from_files(&tls).map_err(MeshError::Tls)?;
         Ok(())
+    }
+
+    /// Closes all clear-text connections, and permanently stops dialling and accepting them.
+    pub fn forbid_clear_text(&self) {
+        self.links.local.clear_text_forbidden.cancel();
     }
 
     /// Fetches the hello (self-description) of the node at `host:port`. Both sides authenticate with the cluster

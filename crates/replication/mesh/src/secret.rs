@@ -1,9 +1,9 @@
-//! Creates and verifies handshake proofs based on the cluster secret. The secret never leaves this module.
+//! Creates and verifies handshake proofs based on the cluster secret.
 //!
 //! A proof is an HMAC-SHA256 (RFC 2104) over a purpose label, the protocol version, both challenges and all handshake
 //! fields except the address hints, each prefixed with its length. The label differs by direction, which prevents
-//! reflection. The target node id is included, so a proof for one node is invalid on any other. Traffic is not
-//! encrypted: an attacker who can modify it can hijack an authenticated connection. Only TLS prevents that.
+//! reflection. The target node id is included, so a proof for one node is invalid on any other. The handshake
+//! runs inside TLS, except with a peer of a release up to 0.6.0.
 
 use hmac::{Hmac, KeyInit as _, Mac};
 use rand::Rng as _;

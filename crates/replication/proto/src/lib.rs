@@ -97,6 +97,7 @@ mod tests {
             (94, Kind::LoginVerifiers),
             (98, Kind::Egress),
             (99, Kind::ConnectionTest),
+            (110, Kind::SeedCheck),
         ];
 
         for (number, kind) in known {

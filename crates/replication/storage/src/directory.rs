@@ -4,6 +4,7 @@
 //! `journal/`, `journal-witness` and `spools/`. A new member also has `joining`. A cluster that was bootstrapped by
 //! release 0.4.0 or later has `initial-format`. `monitoring` holds the history of load, fleets and alarms.
 //! `audit-position` names the last audit record that the node has logged. `running` exists until a clean shutdown.
+//! `cluster-secret` holds the secret that a single node has generated.
 
 use crate::{
     atomic_file,

@@ -1,5 +1,5 @@
 //! The file `initial-format`: the stored format of the release that bootstrapped the cluster. Releases before 0.4.0
-//! neither write nor read it.
+//! neither write nor read it. An upgraded cluster raises it to 11 with that format, from which on nodes require TLS.
 
 use crate::{atomic_file, directory::DataDirectory, error::DirectoryError};
 

@@ -141,6 +141,23 @@ pub fn second_cluster_nodes(mine: &Hello, answers: &[SeedResponse], members: usi
     None
 }
 
+/// Returns why an empty node must not join its seeds' cluster as an additional member, if its own settings are unsafe.
+/// `answers` has an entry for each address of each seed.
+#[must_use]
+pub fn unsafe_join(mine: &Hello, answers: &[SeedResponse]) -> Option<String> {
+    let cluster = answers.iter().find_map(|answer| answer.hello.as_ref()?.formed.as_ref())?;
+    if cluster.members.iter().any(|member| member.name == mine.name) {
+        return None;
+    }
+
+    second_cluster_nodes(mine, answers, cluster.members.len() + 1)?;
+    Some(format!(
+        "after a loss of data, {} could bootstrap a second, empty cluster; set cluster.expect_nodes = \
+         {SAFE_BOOTSTRAP_NODES} on it",
+        mine.name
+    ))
+}
+
 /// Returns a decision as `Err` if any node reports an existing cluster, even if other seeds have not responded.
 fn check_existing_cluster(mine: &Hello, answers: &[SeedResponse]) -> Result<(), BootstrapDecision> {
     let hellos = answers.iter().filter_map(|answer| answer.hello.as_ref());

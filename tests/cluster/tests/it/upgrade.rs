@@ -18,14 +18,16 @@ mod released_data;
 mod stored;
 
 use crate::common::{cli, next_message, outcome, size};
+use crate::mesh_security::{accepts_clear_text, single_node_without_a_secret, wait_until_clear_text_is_rejected};
 use load::{Load, attempt};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Delivered, Version};
-use rollcall_test_cluster::{Cluster, Options, binary};
+use rollcall_test_cluster::{Cluster, Options, binary, deadline};
 use rollcall_test_cluster::{
     config::{ADMIN, KEEP_WAY_BACK},
     mqtt::user_connect,
 };
 use std::collections::BTreeMap;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -123,13 +125,52 @@ fn replace(cluster: &mut Cluster, place: usize, program: Option<&Path>, kept: &m
     }
 }
 
-/// Returns true if the node that started last accepts a change that the previous release could not read.
-fn accepts_newest_format(cluster: &Cluster) -> bool {
+/// Returns true if the node that started last accepts a change of format 10, which release 0.5.0 could not read.
+fn accepts_replica_change(cluster: &Cluster) -> bool {
     let last = cluster.nodes.len() - 1;
     let (code, text) = outcome(cli(cluster, (last, ADMIN), &["replicas", "3"]).output());
 
-    assert!(code == Some(0) || text.contains("rollcall: 409"), "{text}");
+    assert!(code == Some(0) || text.contains("rollcall: 409") || text.contains("rollcall: 404"), "{text}");
     code == Some(0)
+}
+
+#[test]
+fn a_single_node_without_a_secret_is_upgraded_and_rolled_back() {
+    let before = binary::rollcall_before();
+    let mut cluster = Cluster::start(Options { program: before.clone(), ..single_node_without_a_secret() });
+    let can_roll_back = refused::has_serving_format(&cluster);
+    publish(&cluster, 0, "upgrade/kept", std::iter::once("kept".to_owned()), true);
+
+    let rounds = [(None, true), (before.as_deref(), false), (None, false)];
+    for (program, keep_way_back) in rounds.into_iter().skip(if can_roll_back { 0 } else { 2 }) {
+        let node = &mut cluster.nodes[0];
+        node.terminate();
+        node.ended(STOPPED_WITHIN);
+        node.set_program(program);
+        node.set_variable(KEEP_WAY_BACK.0, &keep_way_back.to_string());
+        cluster.start_all();
+    }
+
+    wait_until_clear_text_is_rejected(&cluster);
+
+    let mut reader = load::connected(cluster.nodes[0].addresses.mqtt, "reader").unwrap();
+    let early = reader.subscribe_at("upgrade/kept", 1).unwrap();
+    let early = early.iter().find_map(|packet| packet.delivered(Version::V5));
+    assert_eq!(early.unwrap_or_else(|| next_message(&mut reader, ARRIVES_WITHIN)).payload, b"kept");
+}
+
+#[test]
+fn an_empty_node_joins_members_of_the_release_before() {
+    let mut cluster = Cluster::start(Options { program: binary::rollcall_before(), ..Options::beside_others() });
+    if !refused::has_serving_format(&cluster) {
+        return;
+    }
+
+    let _device = cluster.connect(0, "device");
+    cluster.set_program_of_new_nodes(None);
+    let fourth = cluster.add_node("n4");
+    cluster.wait_node_ready(fourth);
+    cluster.assert_online(&[fourth], "device", true);
 }
 
 #[test]
@@ -142,6 +183,9 @@ fn a_rolling_upgrade_loses_nothing_acknowledged_or_is_refused() {
     if !refused::has_serving_format(&cluster) {
         return refused::assert_upgrade_is_refused(cluster, before.as_deref());
     }
+
+    let had_replica_changes = accepts_replica_change(&cluster);
+    let had_clear_text = accepts_clear_text(&cluster.nodes[0]);
 
     // Nodes of one release alone are what each round begins and ends with. The first keeps a way back.
     let rounds: &[(Option<&Path>, bool)] = match &before {
@@ -170,7 +214,14 @@ fn a_rolling_upgrade_loses_nothing_acknowledged_or_is_refused() {
             }
 
             if program.is_none() {
-                assert_eq!(accepts_newest_format(&cluster), !keep_way_back, "after step {}", kept.step);
+                let step = kept.step;
+                assert_eq!(accepts_replica_change(&cluster), had_replica_changes || !keep_way_back, "step {step}");
+
+                if *keep_way_back {
+                    assert_eq!(accepts_clear_text(&cluster.nodes[0]), had_clear_text, "step {step}");
+                } else {
+                    wait_until_clear_text_is_rejected(&cluster);
+                }
             }
         }
 
@@ -179,4 +230,11 @@ fn a_rolling_upgrade_loses_nothing_acknowledged_or_is_refused() {
 
     assert!(load.sessions_lost() == 0, "{} sessions were lost", load.sessions_lost());
     assert!(load.longest_silence() < SILENCE_MAX, "no node answered for {:?}", load.longest_silence());
+
+    // Alone, a node cannot learn the format from its cluster.
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.nodes[0].start();
+    let mesh = cluster.nodes[0].addresses.mesh;
+    deadline::until("the mesh listens", STOPPED_WITHIN, || TcpStream::connect(mesh).map_err(|e| e.to_string()));
+    assert!(!accepts_clear_text(&cluster.nodes[0]));
 }

@@ -44,8 +44,11 @@ pub struct ClusterConfig {
     /// Whether a new cluster rejects clients until `rollcall restore` has restored a backup. It has no effect
     /// afterwards.
     pub await_restore: bool,
-    /// The shared secret that authenticates nodes by challenge and response. It is never sent and does not encrypt
-    /// traffic.
+    /// Whether a member's next start has the seeds of the newest node, as in a StatefulSet. It is set by
+    /// `ROLLCALL_SHARED_SEEDS`.
+    #[serde(skip)]
+    pub shared_seeds: bool,
+    /// The shared secret with which nodes authenticate each other and encrypt their traffic. It is never sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
     /// A file that contains the secret. Loading copies its content into `secret`.
@@ -56,12 +59,18 @@ pub struct ClusterConfig {
     /// A file that contains one accepted secret. Loading copies it into `accepted_secrets`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accepted_secrets_file: Option<PathBuf>,
-    /// Mutual TLS between nodes.
+    /// Certificates from the operator's CA, in place of those that derive from the secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<MeshTls>,
 }
 
 impl ClusterConfig {
+    /// Returns true if the node has a secret or certificates. Otherwise it generates a secret.
+    #[must_use]
+    pub fn has_credentials(&self) -> bool {
+        self.secret.is_some() || self.tls.is_some()
+    }
+
     /// Returns the secret in use, followed by the other accepted secrets.
     pub fn secrets(&self) -> impl Iterator<Item = &str> {
         let others = self.accepted_secrets.iter().filter(|other| Some(*other) != self.secret.as_ref());
@@ -88,6 +97,7 @@ impl Default for ClusterConfig {
             keep_way_back: false,
             simulate_upgrade: false,
             await_restore: false,
+            shared_seeds: false,
             secret: None,
             secret_file: None,
             accepted_secrets: Vec::new(),

@@ -46,6 +46,7 @@ fn everything_set() -> Config {
         filtered_feeds: plain.filtered_feeds,
         pattern_routes: plain.pattern_routes,
         keep_way_back: plain.keep_way_back,
+        shared_seeds: plain.shared_seeds,
         simulate_upgrade: plain.simulate_upgrade,
         await_restore: plain.await_restore,
         secret: Some(Secret::new("x")),

@@ -182,7 +182,7 @@ fn authenticator_settings_must_be_complete_and_in_range() {
 }
 
 #[test]
-fn an_unauthenticated_mesh_is_allowed_only_on_loopback() {
+fn only_a_single_node_on_loopback_needs_no_secret() {
     only(
         "[listeners]\nmesh = \"0.0.0.0:7400\"",
         &[],
@@ -202,7 +202,11 @@ fn an_unauthenticated_mesh_is_allowed_only_on_loopback() {
     load(&format!("{seeds}{tls}{host}"), &[]).unwrap();
     only(&format!("{seeds}secret = \"\"\n{host}"), &[], "cluster.secret is empty");
     only("[cluster]\ntls = { ca_file = \"a\", cert_file = \"b\" }", &[], "set cluster.tls.key_file");
-    load("[cluster]\nseeds = [\"localhost:1\", \"[::1]:2\", \"127.1.2.3:4\"]\nexpect_nodes = 3", &[]).unwrap();
+
+    let local = "[cluster]\nseeds = [\"localhost:1\", \"[::1]:2\", \"127.1.2.3:4\"]\nexpect_nodes = 3\n";
+    only(local, &[], "cluster.seeds lists another node, localhost:1: set cluster.secret");
+    load(&format!("{local}secret = \"x\""), &[]).unwrap();
+    load("[cluster]\nseeds = [\"localhost:7400\"]", &[]).unwrap();
 
     only(
         &format!("{seeds}secret = \"x\""),
@@ -219,7 +223,7 @@ fn seeds_must_be_addresses_and_match_the_node_count() {
     }
 
     only(
-        "[cluster]\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:1\"]\nexpect_nodes = 2\nreplicas = 1",
+        "[cluster]\nsecret = \"0123456789abcdef\"\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:1\"]\nexpect_nodes = 2\nreplicas = 1",
         &[],
         "lists 127.0.0.1:1 twice",
     );
@@ -258,7 +262,7 @@ fn numeric_ranges_and_relations_are_validated() {
         ("[limits]\nclient_queue_messages = 0\nclient_queue_bytes = 0", "the queue would be unbounded"),
         ("[limits]\npreset = \"tdmq\"", "derives its limits from connections, so connections must be set"),
         (
-            "[cluster]\nexpect_nodes = 2\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:2\"]\n[limits]\nmessages_per_second = 1",
+            "[cluster]\nsecret = \"0123456789abcdef\"\nexpect_nodes = 2\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:2\"]\n[limits]\nmessages_per_second = 1",
             "limits: messages_per_second is 1, which is too low to divide among 2 nodes",
         ),
         ("[telemetry]\notlp_endpoint = \"localhost:4317\"", "must start with http:// or https://"),
@@ -316,7 +320,8 @@ fn bootstrap_users_and_policies_are_complete() {
 
 #[test]
 fn likely_mistakes_produce_warnings() {
-    let three = "[cluster]\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:2\", \"127.0.0.1:3\"]\n";
+    let three =
+        "[cluster]\nsecret = \"0123456789abcdef\"\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:2\", \"127.0.0.1:3\"]\n";
     for (text, expected) in [
         (three.to_owned(), "cluster.expect_nodes is 1 but cluster.seeds lists 3 nodes"),
         (format!("{three}expect_nodes = 3\nreplicas = 5"), "each partition has 3 replicas until more nodes join"),

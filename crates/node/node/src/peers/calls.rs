@@ -1,6 +1,6 @@
 //! Dispatches calls from other nodes to the component that handles them.
 
-use crate::components::Components;
+use crate::{components::Components, peers::clear_text};
 use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_contracts::{IncomingSnapshot, PeerCall, PeerHandler};
@@ -34,6 +34,7 @@ impl PeerHandler for PeerCallDispatcher {
             spool_space,
             integration,
             admission,
+            seed_check,
             ..
         } = self.components()?;
 
@@ -50,6 +51,7 @@ impl PeerHandler for PeerCallDispatcher {
             Some(Kind::RuleCounts) => integration.encode_rule_counts().map(Bytes::from),
             Some(Kind::Egress) => handle_egress_request(integration, call.from, &call.payload).await.map(Bytes::from),
             Some(Kind::ConnectionTest) => handle_test_request(integration, &call.payload).await.map(Bytes::from),
+            Some(Kind::SeedCheck) => seed_check.handle_peer_request(&call.payload).await,
             Some(Kind::SpoolSpace) => spool_space.handle_peer_request(),
             Some(Kind::LoginVerifiers) => Ok(admission.verifiers().external().respond(&call.payload).into()),
             _ => member.handle(call).await,
@@ -71,7 +73,10 @@ impl PeerHandler for PeerCallDispatcher {
         let replication = &components.member.replication;
         match rejoin::handle_rejoin_request(replication, &request) {
             Some(answer) => answer,
-            None => joining::handle_join_request(replication, components.initial_format, &request).await,
+            None => {
+                let initial_format = clear_text::initial_format_of_new_member(replication, components.initial_format);
+                joining::handle_join_request(replication, &components.seed_check, initial_format, &request).await
+            }
         }
     }
 }

@@ -13,7 +13,6 @@ mod identities;
 mod losses;
 mod queues;
 mod retained;
-pub mod seeds;
 mod symptoms;
 mod tolerance;
 
@@ -23,6 +22,7 @@ use crate::{
     archive::{MonitoringArchive, Stream, Writer},
     backup,
     counters::Counters,
+    membership::seed_check::SeedCheck,
     peers::Peers,
 };
 use async_trait::async_trait;
@@ -49,7 +49,6 @@ use rollcall_resources::{ResourceKind as _, sso::SsoProviderKind};
 use rollcall_serving::{Incident, Member};
 use rollcall_storage::RunningFile;
 use rollcall_types::NodeId;
-use seeds::SeedCheck;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use symptoms::SymptomWatch;
 use tokio::time::{Instant, sleep, timeout};
@@ -89,7 +88,7 @@ pub struct AlarmMonitor {
     crashes: CrashWatch,
     node_name: String,
     backup_age_max_s: u64,
-    seeds: SeedCheck,
+    seeds: Arc<SeedCheck>,
     protect_metrics: bool,
     tolerance: ToleranceWatch,
     /// The latest results of the slow checks.
@@ -109,7 +108,7 @@ impl AlarmMonitor {
     pub fn new(
         config: &Config,
         sources: AlarmSources,
-        seeds: SeedCheck,
+        seeds: Arc<SeedCheck>,
         member: Arc<Member>,
         mesh: Arc<Mesh>,
         integration: Arc<Integration>,
@@ -180,7 +179,7 @@ impl AlarmMonitor {
             self.tolerance.run(&self.member, &self.peers),
             self.watch_files(),
             self.crashes.track_clients(|| self.member.broker.sessions.online_count()),
-            self.seeds.run(&self.member.replication),
+            self.seeds.run(),
             self.watch_integration(),
             self.watch_queues()
         );

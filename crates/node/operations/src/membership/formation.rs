@@ -21,7 +21,7 @@ use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 const SEED_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const SEED_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+const SEED_RESPONSE_TIMEOUT: Duration = Duration::from_millis(700);
 /// Timeout for one member's response to a join request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// While the node waits to bootstrap or join a cluster, it logs the reason once per this many polls of the seeds.
@@ -65,8 +65,8 @@ pub async fn bootstrap_or_join(
 
     let mut rounds = 0u32;
     loop {
-        let (answers, refusals) = query_seeds(seeds, mesh).await;
-        let mut answers = select_responses(&answers);
+        let (all_answers, refusals) = query_seeds(seeds, mesh).await;
+        let mut answers = select_responses(&all_answers);
         if !answers.iter().any(is_member) {
             answers.extend(query_dialling_member(guard, mesh, mine).await);
         }
@@ -89,7 +89,10 @@ pub async fn bootstrap_or_join(
                     return adopt_plan(plan, offline_record_keep_s, directory, mine);
                 }
 
-                let joined = join(&answers, mesh, mine).await;
+                let joined = match formation::unsafe_join(mine, &all_answers) {
+                    Some(refusal) => Err(refusal),
+                    None => join(&answers, mesh, mine).await,
+                };
                 *join_error.lock() = joined.as_ref().err().cloned();
                 match joined {
                     Ok((beginning, initial_format)) if beginning.founding.cluster_id == cluster_id => {

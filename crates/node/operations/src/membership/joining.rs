@@ -1,5 +1,6 @@
 //! Handles the requests of new nodes to join a running cluster.
 
+use crate::membership::seed_check::SeedCheck;
 use bytes::Bytes;
 use rollcall_cluster::{
     BootstrapMember, ClusterBootstrap, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, Hello,
@@ -29,10 +30,13 @@ pub(crate) struct JoinResponse {
 /// Adds a member. The response ends with the cluster's `initial_format`, which earlier releases ignore.
 pub async fn handle_join_request(
     replication: &Replication,
+    seed_check: &SeedCheck,
     initial_format: Option<u8>,
     request: &[u8],
 ) -> Result<Bytes, String> {
     let hello: Hello = payload::decode(request).map_err(|e| e.to_string())?;
+    seed_check.check_join(&hello).await?;
+
     let response = add_member(replication, hello).await?;
     payload::encode_with_tail(&response, initial_format.as_ref()).map(Bytes::from).map_err(|e| e.to_string())
 }

@@ -11,5 +11,6 @@ pub mod older_members;
 mod older_members_test;
 pub mod rejoin;
 pub mod second_cluster;
+pub mod seed_check;
 #[cfg(test)]
 mod stored_test;

@@ -31,7 +31,8 @@ impl Member {
     fn start(self, name: &str) -> (Mesh, String) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let config = MeshConfig::new(listener, address.clone(), "test".to_owned(), NodeName(name.to_owned()));
+        let mut config = MeshConfig::new(listener, address.clone(), "test".to_owned(), NodeName(name.to_owned()));
+        config.secret = Some("a secret".to_owned());
 
         (Mesh::start(config, Arc::new(self), Arc::new(self)).unwrap(), address)
     }

@@ -21,7 +21,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// Timeout for one member's response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(700);
 /// The delay before the members are queried again after they report that another process may still be running as this
 /// node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);

@@ -31,11 +31,10 @@ pub struct SecondClusterGuard {
 
 impl SecondClusterGuard {
     /// Creates the guard. Call it after the mesh has started listening.
-    pub fn new(config: &Config, mesh: &Mesh) -> Self {
+    pub fn new(config: &Config, mesh: &Mesh, has_shared_credentials: bool) -> Self {
         let cluster = &config.cluster;
-        // Do not wait for another cluster to connect if there is no secret or TLS. All nodes are then on one machine,
-        // where a quick start matters more.
-        let listens = !cluster.await_restore && (cluster.secret.is_some() || cluster.tls.is_some());
+        // No other cluster can connect to a node that generates its own secret.
+        let listens = !cluster.await_restore && has_shared_credentials;
         let listen_deadline = Instant::now() + if listens { LISTEN_TIME } else { Duration::ZERO };
         SecondClusterGuard { dials: mesh.foreign_dials(), listen_deadline, is_enabled: !cluster.await_restore }
     }

@@ -39,8 +39,7 @@ pub(super) fn listeners(config: &Config) -> Vec<ListenerStatus> {
         address: address.to_string(),
         tls: match name {
             "admin" => config.listeners.admin_tls,
-            "mesh" => config.cluster.tls.is_some(),
-            _ => matches!(name, "mqtts" | "wss" | "quic" | "https"),
+            _ => matches!(name, "mqtts" | "wss" | "quic" | "https" | "mesh"),
         },
         accepting: true,
         connections: matches!(name, "mqtt" | "mqtts" | "ws" | "wss" | "quic").then_some(0),

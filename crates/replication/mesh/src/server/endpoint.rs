@@ -22,6 +22,7 @@ use crate::{
         connection::{Caller, ConnectionAuth},
         dial::version_mismatch_message,
         padding,
+        socket::SECRET_DIFFERS,
     },
 };
 use bytes::Bytes;
@@ -207,9 +208,7 @@ impl Endpoint {
                 ));
             }
             Some(_) if shared.is_none() => {
-                return Err(Status::unauthenticated(
-                    "the cluster secret differs: set `secret` in [cluster] to the same value on all nodes",
-                ));
+                return Err(Status::unauthenticated(SECRET_DIFFERS));
             }
             None if !claim.proof.is_empty() => {
                 return Err(Status::unauthenticated(

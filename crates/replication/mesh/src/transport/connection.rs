@@ -24,7 +24,6 @@ use tokio_util::{
     sync::{CancellationToken, WaitForCancellationFutureOwned},
     task::task_tracker::TaskTrackerToken,
 };
-use tonic::transport::server::Connected;
 
 /// The handshake state of a connection. It only moves forward, so each connection has one attempt.
 enum HandshakeStage {
@@ -127,14 +126,6 @@ impl AcceptedStream {
 
     pub(crate) fn session(&self) -> &Arc<ConnectionAuth> {
         &self.session
-    }
-}
-
-impl Connected for AcceptedStream {
-    type ConnectInfo = Arc<ConnectionAuth>;
-
-    fn connect_info(&self) -> Arc<ConnectionAuth> {
-        Arc::clone(&self.session)
     }
 }
 

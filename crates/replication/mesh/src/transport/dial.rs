@@ -3,30 +3,39 @@
 use crate::{
     config::split_address,
     limits::{
-        ADDRESSES_PER_DIAL_MAX, ADDRESSES_PER_SEED_MAX, CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEADER_BYTES_MAX,
+        ADDRESSES_PER_DIAL_MAX, ADDRESSES_PER_SEED_MAX, CONNECTION_WINDOW_BYTES, HEADER_BYTES_MAX,
         HELLO_REPLY_BYTES_MAX, HELLO_REQUEST_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, REFUSAL_BYTES_MAX,
         STREAM_WINDOW_BYTES,
     },
     local::{Identity, LocalNode},
     secret::{self, Secret},
-    transport::tls,
+    transport::socket::{self, Socket, SocketError},
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
+use hyper_util::rt::TokioIo;
 use rollcall_contracts::CallError;
 use rollcall_proto::{
     Claim, HelloReply, HelloRequest, MemberAddress, PROTOCOL_VERSION, Welcome, hello_reply, mesh_client::MeshClient,
 };
 use rollcall_types::NodeId;
-use std::{error::Error as _, net::SocketAddr, time::Duration};
-use tokio::time::{Instant, timeout_at};
+use std::{
+    error::Error as _,
+    future::{Ready, ready},
+    io,
+    net::SocketAddr,
+    task::{Context, Poll},
+    time::Duration,
+};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout_at},
+};
 use tonic::{
     Code, Status,
-    transport::{Channel, Endpoint},
+    codegen::Service,
+    transport::{Channel, Endpoint, Uri},
 };
-
-/// The connect timeout for each resolved address.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A failure to open an authenticated connection. No call was sent.
 #[derive(Debug, thiserror::Error)]
@@ -164,47 +173,56 @@ async fn dial_with_secret(
     secret: Option<&Secret>,
 ) -> Result<AuthenticatedChannel, DialError> {
     let mut failure = String::new();
-    for &socket in sockets {
-        if !local.may_connect_to(socket.ip()) {
-            failure = format!(
-                "{socket} is not a loopback address and mesh authentication is not configured: set `secret` \
-                 in [cluster] or the files of [cluster.tls]"
-            );
-            continue;
-        }
-
-        match connect(local, host, socket).await {
-            Ok(channel) => {
-                let Welcome { node, cluster_id, hello, members, .. } =
-                    handshake(local, identity, channel.clone(), target, secret).await?;
-                let remote = (node != 0).then_some(Identity { node_id: NodeId(node), cluster_id });
-                return Ok(AuthenticatedChannel { channel, hello, remote, members });
+    for &address in sockets {
+        let socket = match socket::connect(local, host, address).await {
+            Ok(socket) => socket,
+            Err(error @ SocketError::SecretDiffers) => return Err(DialError::SecretRejected(error.to_string())),
+            Err(error) => {
+                failure = format!("{address}: {error}");
+                continue;
             }
-            Err(error) => failure = format!("{socket}: {}", format_error_chain(&error)),
-        }
+        };
+
+        let channel = open_channel(socket, address).await;
+        let channel = channel.map_err(|e| DialError::Unreachable(format!("{address}: {}", format_error_chain(&e))))?;
+
+        let Welcome { node, cluster_id, hello, members, .. } =
+            handshake(local, identity, channel.clone(), target, secret).await?;
+        let remote = (node != 0).then_some(Identity { node_id: NodeId(node), cluster_id });
+        return Ok(AuthenticatedChannel { channel, hello, remote, members });
     }
 
     Err(DialError::Unreachable(failure))
 }
 
-async fn connect(local: &LocalNode, host: &str, socket: SocketAddr) -> Result<Channel, tonic::transport::Error> {
-    let tls = local.tls.borrow().clone();
-    let scheme = if tls.is_some() { "https" } else { "http" };
-    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{socket}"))?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
+/// Starts HTTP/2 on a connection. The scheme is `http`, because tonic must not add TLS of its own.
+async fn open_channel(socket: Socket<TcpStream>, address: SocketAddr) -> Result<Channel, tonic::transport::Error> {
+    Endpoint::from_shared(format!("http://{address}"))?
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-        .keep_alive_while_idle(true);
+        .keep_alive_while_idle(true)
+        .connect_with_connector(SingleConnection(Some(socket)))
+        .await
+}
 
-    if let Some(files) = tls {
-        endpoint = endpoint.tls_config(tls::client(&files, host).timeout(HANDSHAKE_TIMEOUT))?;
+/// Gives tonic one connection. A channel must not reconnect, because the new connection would lack the handshake.
+struct SingleConnection(Option<Socket<TcpStream>>);
+
+impl Service<Uri> for SingleConnection {
+    type Response = TokioIo<Socket<TcpStream>>;
+    type Error = io::Error;
+    type Future = Ready<io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
-    endpoint.connect().await
+    fn call(&mut self, _: Uri) -> Self::Future {
+        ready(self.0.take().map(TokioIo::new).ok_or_else(|| io::Error::other("the connection has closed")))
+    }
 }
 
 /// Performs the challenge-response handshake and returns the remote node's reply.
@@ -299,7 +317,7 @@ pub(crate) fn status_text(status: &Status) -> String {
     text
 }
 
-pub(crate) fn format_error_chain(error: &dyn std::error::Error) -> String {
+fn format_error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

@@ -50,7 +50,6 @@ impl Resolve for SeedName {
 fn configure(config: &mut MeshConfig, seed: &Arc<SeedName>) {
     let Listen::Bound(listener) = &config.listen else { panic!("test nodes have a bound listener") };
     config.advertise = listener.local_addr().unwrap().to_string();
-    config.secret = Some("a secret".to_owned());
     config.seeds = vec![SEED.to_owned()];
     config.resolver = seed.clone();
 }

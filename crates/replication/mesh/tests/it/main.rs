@@ -5,6 +5,7 @@
 
 mod calls;
 mod certificates;
+mod clear_text;
 mod discovery;
 mod fuzz;
 mod links;

@@ -132,6 +132,7 @@ impl Node {
     pub(crate) fn start(change: impl FnOnce(&mut MeshConfig)) -> Node {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut config = MeshConfig::new(listener, NOWHERE.to_owned(), "lab".to_owned(), NodeName("n".to_owned()));
+        config.secret = Some("a secret".to_owned());
         change(&mut config);
         let script = Arc::new(Script { gate: Semaphore::new(0), noted: Mutex::new(Vec::new()), held: Mutex::new(0) });
         let mesh = Mesh::start(config, Arc::clone(&script) as _, Arc::new(Hello("the hello of a node"))).unwrap();

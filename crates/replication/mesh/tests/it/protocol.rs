@@ -1,10 +1,13 @@
 //! What a node does with peers that do not keep to the protocol, spoken to without a mesh of its own.
 
-use crate::nodes::{ECHO, FACTS, Node, WITHIN, within};
+use crate::{
+    certificates::Authority,
+    nodes::{ECHO, FACTS, Node, WITHIN, within},
+};
 use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use rollcall_contracts::CallError;
-use rollcall_mesh::SNAPSHOT_CHUNK_BYTES_MAX;
+use rollcall_mesh::{MeshConfig, SNAPSHOT_CHUNK_BYTES_MAX};
 use rollcall_proto::{
     Claim, Frame, FrameBatch, HelloReply, HelloRequest, JoinReply, JoinRequest, Kind, PROTOCOL_VERSION, RelayedCall,
     Reply, Request, SnapshotChunk, SnapshotHead, SnapshotReply, Welcome, frame, hello_reply,
@@ -13,18 +16,35 @@ use rollcall_proto::{
     reply, snapshot_chunk, snapshot_reply,
 };
 use rollcall_types::NodeId;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
 };
-use tonic::{Code, Response, Status, Streaming, transport::Channel};
+use tonic::{
+    Code, Response, Status, Streaming,
+    transport::{Certificate, Channel, ClientTlsConfig, Identity, ServerTlsConfig},
+};
 
 type Client = MeshClient<Channel>;
 
+static AUTHORITY: LazyLock<Authority> = LazyLock::new(Authority::new);
+
+/// Lets a client with a certificate complete the handshake without a proof.
+fn certificates_only(config: &mut MeshConfig) {
+    config.tls = Some(AUTHORITY.files());
+    config.secret = None;
+}
+
+fn identity() -> Identity {
+    let files = AUTHORITY.files();
+    Identity::from_pem(files.cert, files.key)
+}
+
 async fn client(node: &Node) -> Client {
-    let channel = Channel::from_shared(format!("http://{}", node.address())).unwrap().connect().await.unwrap();
-    MeshClient::new(channel)
+    let tls = ClientTlsConfig::new().identity(identity()).ca_certificate(Certificate::from_pem(AUTHORITY.files().ca));
+    let endpoint = Channel::from_shared(format!("https://{}", node.address())).unwrap().tls_config(tls).unwrap();
+    MeshClient::new(endpoint.connect().await.unwrap())
 }
 
 fn claim(node: u64, target: u64) -> Claim {
@@ -91,7 +111,7 @@ async fn converse(client: &mut Client, batches: Vec<FrameBatch>) -> (Vec<Frame>,
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_version_is_rejected_with_a_message() {
-    let node = Node::identified(2, |_| {});
+    let node = Node::identified(2, certificates_only);
     let refusal = client(&node).await.hello(HelloRequest { version: 99, claim: None }).await.unwrap_err();
     assert_eq!(refusal.code(), Code::FailedPrecondition);
     assert!(refusal.message().contains("version 99") && refusal.message().contains("version 1"), "{refusal}");
@@ -111,7 +131,7 @@ async fn an_unknown_version_is_rejected_with_a_message() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_are_relayed_only_between_members_and_for_one_hop() {
     // Members 3 and 7 have no link to this node.
-    let node = Node::identified(2, |_| {});
+    let node = Node::identified(2, certificates_only);
     let members = |ids: &[u64]| ids.iter().map(|id| (NodeId(*id), "127.0.0.1:1".to_owned())).collect();
     let envelope = |kind: Kind, to: u64, inner: u32| {
         let relayed = Some(RelayedCall { node: to, kind: inner, lane: 0 });
@@ -158,7 +178,7 @@ async fn calls_are_relayed_only_between_members_and_for_one_hop() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_link_or_snapshot_before_the_proof_is_refused() {
-    let node = Node::identified(2, |_| {});
+    let node = Node::identified(2, certificates_only);
     let mut fresh = client(&node).await;
     let mut challenged = client(&node).await;
     hello(&mut challenged, None).await.unwrap();
@@ -179,6 +199,7 @@ async fn a_link_or_snapshot_before_the_proof_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_caller_without_the_secret_learns_nothing_but_the_challenge() {
     let node = Node::identified(2, |c| {
+        certificates_only(c);
         c.secret = Some("one".to_owned());
         c.cluster_name = "a-name-to-guard".to_owned();
     });
@@ -267,9 +288,13 @@ async fn a_callee_without_the_secret_is_rejected_and_gains_no_reusable_proof() {
 
     let mut tasks = tokio::task::JoinSet::new();
     let service = MeshServer::from_arc(Arc::clone(&impostor));
-    tasks.spawn(tonic::transport::Server::builder().serve_with_incoming(service, Box::pin(incoming)));
+    let server = tonic::transport::Server::builder().tls_config(ServerTlsConfig::new().identity(identity())).unwrap();
+    tasks.spawn(server.serve_with_incoming(service, Box::pin(incoming)));
 
-    let secret = |c: &mut rollcall_mesh::MeshConfig| c.secret = Some("one".to_owned());
+    let secret = |c: &mut MeshConfig| {
+        certificates_only(c);
+        c.secret = Some("one".to_owned());
+    };
     let first = Node::identified(1, secret);
     let hello_of_impostor = first.mesh.hello(&address, WITHIN).await;
     let words = "has not proved that it knows the cluster secret";
@@ -285,8 +310,8 @@ async fn a_callee_without_the_secret_is_rejected_and_gains_no_reusable_proof() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_frames_close_only_their_link() {
-    let node = Node::identified(2, |_| {});
-    let first = Node::identified(1, |_| {});
+    let node = Node::identified(2, certificates_only);
+    let first = Node::identified(1, certificates_only);
     first.link(2, node.address()).await;
 
     let answer = Frame { call: 1, body: Some(frame::Body::Reply(Reply { result: None })) };
@@ -300,8 +325,8 @@ async fn invalid_frames_close_only_their_link() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_and_garbage_input_before_authentication_is_harmless() {
-    let node = Node::identified(2, |_| {});
-    let first = Node::identified(1, |_| {});
+    let node = Node::identified(2, certificates_only);
+    let first = Node::identified(1, certificates_only);
     first.link(2, node.address()).await;
 
     let large = Claim { nonce: Bytes::from(vec![0; 100_000]), ..claim(7, 2) };
@@ -318,7 +343,7 @@ async fn oversized_and_garbage_input_before_authentication_is_harmless() {
         assert_eq!(hello(&mut client, Some(long)).await.unwrap_err().code(), Code::InvalidArgument);
     }
 
-    for start in [&b""[..], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"GET / HTTP/1.1\r\n\r\n"] {
+    for start in [&b""[..], b"\x16\x03\x01", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"GET / HTTP/1.1\r\n\r\n"] {
         let mut socket = TcpStream::connect(node.mesh.local_addr()).await.unwrap();
         let mut bytes = start.to_vec();
         bytes.resize(start.len() + 20_000, 0);
@@ -334,7 +359,7 @@ async fn oversized_and_garbage_input_before_authentication_is_harmless() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unauthenticated_connection_times_out() {
-    let node = Node::identified(2, |_| {});
+    let node = Node::identified(2, certificates_only);
     let mut socket = TcpStream::connect(node.mesh.local_addr()).await.unwrap();
     let mut rest = Vec::new();
     let _ = within(socket.read_to_end(&mut rest)).await;
@@ -345,7 +370,7 @@ async fn an_unauthenticated_connection_times_out() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_that_do_not_match_their_header_are_rejected() {
-    let node = Node::identified(2, |_| {});
+    let node = Node::identified(2, certificates_only);
     let head = |version: u32, data_bytes: u64| SnapshotChunk {
         part: Some(snapshot_chunk::Part::Head(SnapshotHead { version, group: 0, head: Bytes::new(), data_bytes })),
     };

@@ -68,7 +68,8 @@ async fn a_source_that_cannot_be_read_fails_the_transfer() {
 fn second(handler: Arc<Busy>) -> Mesh {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let config = MeshConfig::new(listener, address, "lab".to_owned(), NodeName("n".to_owned()));
+    let mut config = MeshConfig::new(listener, address, "lab".to_owned(), NodeName("n".to_owned()));
+    config.secret = Some("a secret".to_owned());
     let mesh = Mesh::start(config, handler, Arc::new(Hello(""))).unwrap();
     mesh.identify(NodeId(2), "c1".to_owned());
     mesh

@@ -101,7 +101,8 @@ impl StreamInitializer for Opens {
 
 pub(crate) fn mesh(id: u64) -> (Arc<Mesh>, Arc<Answers>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let config = MeshConfig::new(listener, NOWHERE.to_owned(), "lab".to_owned(), NodeName(format!("n{id}")));
+    let mut config = MeshConfig::new(listener, NOWHERE.to_owned(), "lab".to_owned(), NodeName(format!("n{id}")));
+    config.secret = Some("a secret".to_owned());
     let answers = Arc::new(Answers::default());
     let mesh = Mesh::start(config, answers.clone(), Arc::new(Hello("hello"))).unwrap();
     mesh.identify(NodeId(id), "c1".to_owned());

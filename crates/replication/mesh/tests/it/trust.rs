@@ -3,14 +3,13 @@
 use crate::{
     certificates::Authority,
     links::until_call_says,
-    nodes::{Node, WITHIN, within},
+    nodes::{ECHO, Node, WITHIN, within},
     wire::Wire,
 };
 use rollcall_contracts::CallError;
-use rollcall_mesh::{ConfigError, Mesh, MeshConfig, MeshError, MeshTls};
-use rollcall_types::{NodeId, NodeName};
-use sha2::{Digest as _, Sha256};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use rollcall_mesh::{MeshConfig, MeshError, MeshTls};
+use rollcall_types::NodeId;
+use std::{collections::BTreeMap, time::Duration};
 
 fn secret(text: &str) -> impl FnOnce(&mut MeshConfig) {
     let text = Some(text.to_owned());
@@ -23,45 +22,71 @@ async fn refused(from: &Node, to: &Node, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_secret_authenticates_a_link_without_being_transmitted() {
+async fn a_secret_alone_encrypts_every_kind_of_connection() {
     const SECRET: &str = "a-long-enough-secret-to-look-for";
 
-    let second = Node::identified(2, secret(SECRET));
+    // As in a cluster that is being upgraded, where two upgraded nodes must still choose TLS.
+    let configure = |config: &mut MeshConfig| {
+        config.secret = Some(SECRET.to_owned());
+        config.cluster_name = "the name of the cluster".to_owned();
+        config.allow_clear_text = true;
+    };
+    let second = Node::identified(2, configure);
+    let first = Node::identified(1, configure);
     let wire = Wire::to(second.mesh.local_addr()).await;
-    let first = Node::identified(1, secret(SECRET));
-    first.link(2, wire.address.to_string()).await;
-    assert!(first.echo(2, "seen on the wire").await.is_ok());
+    let address = wire.address.to_string();
 
-    let hello = first.mesh.hello(&wire.address.to_string(), WITHIN).await;
-    assert_eq!(hello, Ok(b"the hello of a node".to_vec()));
+    first.link(2, address.clone()).await;
+    first.echo(2, "a call on a link").await.unwrap();
+    first.mesh.hello(&address, WITHIN).await.unwrap();
+    first.mesh.join(&address, "a join request".into(), WITHIN).await.unwrap();
+    first.mesh.call_as_guest(&address, ECHO, "a call of a guest".into(), WITHIN).await.unwrap();
+    first.mesh.send_snapshot(NodeId(2), 0, "".into(), "the data of a snapshot", WITHIN).await.unwrap();
 
-    // The wire does see what is not secret.
-    assert!(wire.has_seen(b"seen on the wire") && wire.has_seen(b"the hello of a node"));
-
-    let digest = Sha256::digest(SECRET);
-    let hex: String = digest.iter().map(|b| format!("{b:02x}")).collect();
-    for part in [&SECRET.as_bytes()[..8], &SECRET.as_bytes()[24..], &digest[..8], &hex.as_bytes()[..16]] {
-        assert!(!wire.has_seen(part), "a part of the secret was sent");
+    assert!(wire.has_seen(b"\x16\x03\x01"), "the wire saw no TLS handshake");
+    for text in [
+        "a call on a link",
+        "the hello of a node",
+        "a join request",
+        "a call of a guest",
+        "the data of a snapshot",
+        "the name of the cluster",
+        "PRI * HTTP/2.0",
+        "Rollcall",
+        &SECRET[..8],
+    ] {
+        assert!(!wire.has_seen(text.as_bytes()), "{text}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_or_missing_secret_is_refused_both_ways() {
+async fn a_wrong_secret_is_refused_both_ways() {
     let first = Node::identified(1, secret("one"));
     let second = Node::identified(2, secret("two"));
-    let bare = Node::identified(3, |_| {});
 
-    refused(&first, &second, "the cluster secret differs").await;
-    refused(&second, &first, "the cluster secret differs").await;
-    refused(&bare, &first, "this cluster has a secret and the caller has none").await;
-    refused(&first, &bare, "the caller has a cluster secret and the called node has none").await;
+    for (from, to, peer) in [(&first, &second, 2), (&second, &first, 1)] {
+        refused(from, to, "the cluster secret differs").await;
 
-    for (from, to, peer) in [(&first, &second, 2), (&second, &first, 1), (&bare, &first, 1), (&first, &bare, 3)] {
         from.mesh.set_peers(BTreeMap::from([(NodeId(peer), to.address())]));
         until_call_says(from, peer, "to the same value on all nodes", &mut String::new()).await;
         assert!(!from.mesh.is_connected(NodeId(peer)));
         assert!(from.mesh.has_secret_mismatch());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_configured_secret_must_match_in_addition_to_the_certificates() {
+    let authority = Authority::new();
+    let [first, second, bare] = [(1, Some("one")), (2, Some("two")), (3, None)].map(|(id, secret)| {
+        Node::identified(id, |config| {
+            config.tls = Some(authority.files());
+            config.secret = secret.map(str::to_owned);
+        })
+    });
+
+    refused(&first, &second, "the cluster secret differs").await;
+    refused(&bare, &first, "this cluster has a secret and the caller has none").await;
+    refused(&first, &bare, "the caller has a cluster secret and the called node has none").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,6 +103,11 @@ async fn nodes_connect_in_both_directions_if_they_have_any_secret_in_common() {
         assert!(rotating.echo(id, "hello").await.is_ok());
         assert!(!rotating.mesh.has_secret_mismatch() && !other.mesh.has_secret_mismatch());
     }
+
+    // Neither node uses the common secret itself.
+    let further = Node::identified(5, |config| config.accepted_secrets = vec!["old".to_owned()]);
+    assert!(further.mesh.hello(&rotating.address(), WITHIN).await.is_ok());
+    assert!(rotating.mesh.hello(&further.address(), WITHIN).await.is_ok());
 
     let stranger = Node::identified(4, secret("another"));
     refused(&rotating, &stranger, "the cluster secret differs").await;
@@ -106,26 +136,6 @@ async fn peers_of_another_cluster_are_rejected_with_a_message() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_protection_no_address_but_loopback_is_listened_on_or_dialled() {
-    let config = MeshConfig::new(
-        "0.0.0.0:0".parse::<std::net::SocketAddr>().unwrap(),
-        "127.0.0.1:1".to_owned(),
-        "lab".to_owned(),
-        NodeName("n".to_owned()),
-    );
-
-    let node = Node::identified(1, |_| {});
-    let started = Mesh::start(config, Arc::clone(&node.script) as _, Arc::new(crate::nodes::Hello("")));
-    let refusal = started.err().unwrap();
-    assert!(matches!(refusal, MeshError::Config(ConfigError::Unprotected { .. })), "{refusal}");
-    assert!(refusal.to_string().contains("set `secret` in [cluster]"), "{refusal}");
-
-    // 192.0.2.0/24 is for documentation (RFC 5737): the refusal comes before anything is sent.
-    let hello = node.mesh.hello("192.0.2.1:7400", WITHIN).await;
-    assert!(matches!(&hello, Err(CallError::Unreachable(why)) if why.contains("set `secret`")), "{hello:?}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tls_links_are_encrypted_and_require_a_certificate_from_the_ca() {
     let authority = Authority::new();
     let with = |files: MeshTls| move |config: &mut MeshConfig| config.tls = Some(files);
@@ -138,8 +148,8 @@ async fn tls_links_are_encrypted_and_require_a_certificate_from_the_ca() {
     assert!(!wire.has_seen(b"not to be seen"));
 
     let stranger = Node::identified(3, with(Authority::new().files()));
-    let bare = Node::identified(4, |_| {});
-    for (from, to) in [(&stranger, &second), (&second, &stranger), (&bare, &second), (&second, &bare)] {
+    let derived = Node::identified(4, |_| {});
+    for (from, to) in [(&stranger, &second), (&second, &stranger), (&derived, &second), (&second, &derived)] {
         let hello = from.mesh.hello(&to.address(), Duration::from_secs(5)).await;
         assert!(matches!(hello, Err(CallError::Unreachable(_))), "{hello:?}");
     }

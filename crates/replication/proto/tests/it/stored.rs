@@ -80,6 +80,7 @@ fn kinds() -> Vec<Kind> {
             | Kind::LoginVerifiers
             | Kind::Egress
             | Kind::ConnectionTest
+            | Kind::SeedCheck
             | Kind::Rebalance
             | Kind::RuleCounts => {}
         }

@@ -260,7 +260,8 @@ async fn node(
     let calls = Arc::new(Calls::default());
 
     let name = topology.names[&me].clone();
-    let config = MeshConfig::new(listener, addresses[&me].clone(), "test".to_owned(), name);
+    let mut config = MeshConfig::new(listener, addresses[&me].clone(), "test".to_owned(), name);
+    config.secret = Some("a secret".to_owned());
     let mesh = Arc::new(Mesh::start(config, calls.clone(), Arc::new(NoHello)).unwrap());
     mesh.identify(me, "test-cluster".to_owned());
 

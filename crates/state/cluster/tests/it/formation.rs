@@ -2,7 +2,7 @@
 
 use crate::notation::{check, directory, number, value};
 use proptest::prelude::*;
-use rollcall_cluster::formation::{decide, second_cluster_nodes, seeds_hash};
+use rollcall_cluster::formation::{decide, second_cluster_nodes, seeds_hash, unsafe_join};
 use rollcall_cluster::{
     BootstrapDecision, BootstrapPlan, FormedCluster, Hello, KnownMember, NodeAddresses, SeedResponse,
 };
@@ -188,4 +188,24 @@ proptest! {
         other.expect_nodes = 1;
         prop_assert_ne!(plan_of(&one, &[one.clone()]).cluster_id, plan_of(&other, &[other.clone()]).cluster_id);
     }
+}
+
+#[test]
+fn a_new_member_must_not_be_able_to_bootstrap_alone_unless_it_is_a_replacement() {
+    let founder = hello("n1", 1);
+    let members = vec![KnownMember { id: NodeId(1), name: founder.name.clone(), directory: founder.directory }];
+    let formed = FormedCluster { cluster_id: "c1".to_owned(), cluster_name: "lab".to_owned(), members };
+    let founder = Hello { formed: Some(formed), ..founder };
+
+    // The only seed is a name that resolves to both nodes.
+    let refusal = |name: &str, expect_nodes: u16| {
+        let mine = Hello { expect_nodes, ..hello(name, 2) };
+        let answers =
+            [&founder, &mine].map(|hello| SeedResponse { seed: "all".to_owned(), hello: Some(hello.clone()) });
+        unsafe_join(&mine, &answers)
+    };
+
+    assert!(refusal("n2", 1).is_some_and(|text| text.contains("cluster.expect_nodes = 3")));
+    assert_eq!(refusal("n2", 3), None);
+    assert_eq!(refusal("n1", 1), None);
 }

@@ -27,7 +27,7 @@ pub(crate) struct ManagementArguments {
     pub(crate) url: Option<String>,
     #[command(flatten)]
     pub(crate) login: HttpLoginArguments,
-    /// Authenticate with the cluster secret from this node configuration file instead of a user. Loopback only.
+    /// Authenticate with the cluster secret from this node configuration file or data directory instead of a user. Loopback only.
     #[arg(long, value_name = "FILE", env = "ROLLCALL_AS_NODE")]
     pub(crate) as_node: Option<PathBuf>,
     /// Print JSON, one object per line.

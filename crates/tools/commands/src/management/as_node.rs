@@ -1,4 +1,5 @@
-//! `--as-node`: finds, verifies and authenticates to the node on this machine, all from its configuration file.
+//! `--as-node`: finds, verifies and authenticates to the node on this machine, all from its configuration file or
+//! its data directory.
 
 use super::REQUEST_TIMEOUT;
 use crate::{
@@ -6,7 +7,7 @@ use crate::{
     web_client::{self, Timeout},
     web_tls,
 };
-use rollcall_config::{ClusterConfig, ListenersConfig};
+use rollcall_config::{ClusterConfig, Config, ListenersConfig};
 use rollcall_outbound_tls::{ClientTls, Verification};
 use rollcall_terminal::failure::Failure;
 use rollcall_text_files::Pem;
@@ -36,7 +37,7 @@ impl OwnNode {
         ca_file: Option<&Path>,
         timeout: Timeout,
     ) -> Result<OwnNode, Failure> {
-        let config = config_file::load(Some(file))?.config;
+        let config = load_with_secret(file)?;
         let in_file = |problem: &str| Failure::new(format!("{}: {problem}", file.display()));
 
         let Some(secret) = &config.cluster.secret else {
@@ -59,6 +60,23 @@ impl OwnNode {
 
         Ok(OwnNode { agent: agent(&config.listeners, &url, ca_file, timeout)?, url, authorization })
     }
+}
+
+/// A directory stands for a node that runs without a configuration file.
+fn load_with_secret(path: &Path) -> Result<Config, Failure> {
+    let is_data_dir = path.is_dir();
+    let mut config = config_file::load((!is_data_dir).then_some(path))?.config;
+    if is_data_dir {
+        path.clone_into(&mut config.node.data_dir);
+    }
+
+    if !config.cluster.has_credentials() {
+        config.read_generated_secret().map_err(|error| {
+            Failure::new(format!("{error}; run the command as the node's user, in the node's working directory"))
+        })?;
+    }
+
+    Ok(config)
 }
 
 fn accepted_proof(cluster: &ClusterConfig, agent: &Agent, url: &str) -> Option<String> {

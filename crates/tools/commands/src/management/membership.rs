@@ -1,5 +1,5 @@
 //! Implements `rollcall join` and `rollcall leave`. A node joins automatically by contacting its seed nodes, so `join`
-//! only waits until it has joined. `leave` requests a node's removal and can wait for it.
+//! waits until it has joined, or reports why it is refused. `leave` requests a node's removal and can wait for it.
 
 use super::{Api, fault_tolerance};
 use crate::management::arguments::{JoinArguments, LeaveArguments, WaitArguments};
@@ -10,6 +10,7 @@ use rollcall_terminal::{
 };
 use serde_json::json;
 use std::{
+    cell::OnceCell,
     thread,
     time::{Duration, Instant},
 };
@@ -27,8 +28,14 @@ pub(super) fn waiting_for_down_members(cluster: &Cluster) -> Option<String> {
 /// Waits until a node is a member, serves clients and has its share of the partitions.
 pub fn join(arguments: &JoinArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
+    let refusal = OnceCell::new();
     poll_until_done(&arguments.wait, || {
         let cluster = api.read("cluster")?;
+        if let Some(risk) = second_cluster_risk(&api) {
+            refusal.get_or_init(|| risk);
+            return Ok(None);
+        }
+
         let Partitions { partitions } = api.read("partitions")?;
         let Some(step) = pending_join_step(&arguments.name, &cluster, &partitions) else { return Ok(None) };
 
@@ -38,11 +45,8 @@ pub fn join(arguments: &JoinArguments) -> Result<(), Failure> {
         }))
     })?;
 
-    // Growing a cluster is what makes the settings of its first nodes unsafe.
-    if let Ok(Alarms { alarms, .. }) = api.read("alarms") {
-        for alarm in alarms.iter().filter(|alarm| alarm.name == "second_cluster_risk") {
-            output::print_stderr(format_args!("warning: {}", printable(&alarm.message)));
-        }
+    if let Some(refusal) = refusal.get() {
+        return Err(Failure::new(printable(refusal)));
     }
 
     let name = &arguments.name;
@@ -51,6 +55,12 @@ pub fn join(arguments: &JoinArguments) -> Result<(), Failure> {
         &json!({ "name": name, "state": "joined" }),
         format_args!("{name} is a member, serves clients and has its share of the partitions"),
     )
+}
+
+/// Returns the settings to change before the cluster may grow. Waiting cannot fix them.
+fn second_cluster_risk(api: &Api) -> Option<String> {
+    let Alarms { alarms, .. } = api.read("alarms").ok()?;
+    alarms.into_iter().find(|alarm| alarm.name == "second_cluster_risk").map(|alarm| alarm.message)
 }
 
 pub fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Packet, Version, kind, subscribe, user_connect};
 use std::time::Duration;
 
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const WAVE: usize = 100;
 const PUBLISH_WINDOW: usize = 20;
 const PAYLOAD: [u8; 64] = [b'x'; 64];

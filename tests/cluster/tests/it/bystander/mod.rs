@@ -4,14 +4,13 @@
 //! another size, as `cargo xtask fleet bystander` does. A cluster without a bystander only prints its counts.
 
 mod devices;
-mod meter;
 
 use crate::common::{call, parsed, size, total};
-use devices::{Devices, PROFILES, Profile, TIMEOUT};
-use meter::{MARK, Meter, Traffic};
+use crate::meter::{Meter, Traffic};
+use devices::{Devices, PROFILES, Profile};
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::mqtt::Connection;
-use rollcall_test_cluster::{Cluster, Options, deadline, open_files, tools};
+use rollcall_test_cluster::{Cluster, Options, open_files, tools};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -24,6 +23,8 @@ const IDLE_PERIOD: Duration = Duration::from_secs(3);
 const SCALED_IDLE_PERIOD: Duration = Duration::from_secs(10);
 /// Catches traffic that contains no client id. Broadcast feeds and routes cost over 350 bytes.
 const BYSTANDER_BYTES_PER_DEVICE_MAX: f64 = 20.0;
+/// The traffic is encrypted, so a client id shows by its size. This one exceeds the variation of the idle traffic.
+const LONG_ID_BYTES: usize = 30_000;
 /// More than a node reconciles in one round.
 const FEW_CONNECTIONS: usize = 64;
 const ADDED_CONNECTIONS: usize = 400;
@@ -54,6 +55,7 @@ fn a_bystander_does_no_work_for_other_nodes_clients_and_delays_none() {
         partitions: partitions.try_into().unwrap(),
         lease_ms: LEASE_MS,
         messages_per_second: 0,
+        limits: &[("topic_bytes_max", 0)],
         ..Options::alone("measures reply times")
     });
 
@@ -83,7 +85,7 @@ fn a_bystander_does_no_work_for_other_nodes_clients_and_delays_none() {
 
     scenario.count_devices(devices, bystander);
     if let Some(bystander) = bystander {
-        scenario.assert_meter_detects_a_broadcast();
+        scenario.assert_no_client_id_arrives();
         residents.extend(scenario.assert_idle_traffic_is_flat(bystander));
         scenario.assert_frozen_node_delays_nothing(bystander);
     }
@@ -109,7 +111,6 @@ impl Scenario<'_> {
         self.meter.measure(|| (), self.period)
     }
 
-    /// Each device connects, subscribes, receives one message and drops its socket.
     fn count_devices(&mut self, count: usize, bystander: Option<usize>) {
         let cluster = self.cluster;
         let has_bystander = bystander.is_some();
@@ -118,17 +119,12 @@ impl Scenario<'_> {
 
         let mut measured = Vec::new();
         for (index, profile) in PROFILES.into_iter().enumerate() {
-            let work = || {
-                let mut devices =
-                    Devices::connect(self.cluster, &self.hosts, &format!("{MARK}{index}"), count, profile);
-                devices.subscribe();
-                devices.receive_from(&mut self.backend);
-                devices.drop_sockets(self.cluster, self.hosts[0]);
-            };
+            let work =
+                || run_devices(cluster, &self.hosts, &mut self.backend, &format!("device{index}"), count, profile);
             measured.push((profile, self.meter.measure(work, self.period / 8)));
         }
 
-        // Last, so that an id which reaches the bystander late is counted too.
+        // Last, so that bytes which reach the bystander late are counted too.
         let idle = self.idle();
         let count = count as f64;
         println!("{} nodes, idle mesh: {:.0} bytes/s", self.cluster.nodes.len(), idle.mesh_bytes / idle.seconds);
@@ -137,33 +133,45 @@ impl Scenario<'_> {
             let session = if profile.is_persistent { "persistent" } else { "clean" };
             let cost = traffic.beyond(idle);
             let bytes = cost.mesh_bytes / count;
-            let ids = cost.mesh_ids / count;
-            println!("{session}, devices/ID/{}: {bytes:.0} mesh bytes and {ids:.1} ids per device", profile.level);
+            println!("{session}, devices/ID/{}: {bytes:.0} mesh bytes per device", profile.level);
 
             if has_bystander {
-                let bytes = cost.watched_bytes / count;
-                let ids = traffic.watched_ids / count;
-                println!("  at the bystander: {bytes:.0} bytes and {ids:.2} ids");
+                println!("  at the bystander: {:.0} bytes", cost.watched_bytes / count);
             }
         }
 
         if has_bystander {
             let total = self.meter.total();
             let relayed = relayed_calls() - relayed_before;
-            assert_eq!(total.watched_ids, 0.0, "the bystander received client ids, and relayed {relayed} calls");
+
             // The idle rate is an estimate, so the traffic of one idle period is tolerated.
             let bytes = (total.beyond(idle).watched_bytes - idle.watched_bytes) / (count * PROFILES.len() as f64);
-            assert!(bytes <= BYSTANDER_BYTES_PER_DEVICE_MAX, "the bystander received {bytes:.0} bytes per device");
+            assert!(
+                bytes <= BYSTANDER_BYTES_PER_DEVICE_MAX,
+                "the bystander received {bytes:.0} bytes per device, and relayed {relayed} calls"
+            );
         }
     }
 
-    /// A filter without the subscriber's client id is announced to all nodes.
-    fn assert_meter_detects_a_broadcast(&mut self) {
-        self.backend.subscribe(&format!("unrelated/{MARK}")).unwrap();
-        deadline::until("the meter counts the route at the bystander", TIMEOUT, || match self.meter.total() {
-            total if total.watched_ids > 0.0 => Ok(()),
-            total => Err(format!("{total:?}")),
-        });
+    fn assert_no_client_id_arrives(&mut self) {
+        let long = "x".repeat(LONG_ID_BYTES);
+        let work = || {
+            for (index, profile) in PROFILES.into_iter().enumerate() {
+                let prefix = format!("{long}{index}");
+                run_devices(self.cluster, &self.hosts, &mut self.backend, &prefix, self.hosts.len(), profile);
+            }
+        };
+        let traffic = self.meter.measure(work, self.period);
+
+        let idle = self.idle();
+        let bytes = traffic.beyond(idle).watched_bytes;
+        println!("devices with long ids: {bytes:.0} bytes at the bystander");
+        assert!(bytes < LONG_ID_BYTES as f64 / 2.0, "the bystander received {bytes:.0} bytes, enough for a client id");
+
+        // A filter without the subscriber's client id is announced to all nodes, which the same check must detect.
+        let broadcast = || self.backend.subscribe(&format!("unrelated/{long}")).unwrap();
+        let bytes = self.meter.measure(broadcast, self.period).beyond(idle).watched_bytes;
+        assert!(bytes >= LONG_ID_BYTES as f64 / 2.0, "the meter counted only {bytes:.0} bytes for a broadcast");
     }
 
     /// Each attempt is compared with one just before the freeze, which shows how busy the machine is.
@@ -217,6 +225,21 @@ impl Scenario<'_> {
 
         [few, added]
     }
+}
+
+/// Each device connects, subscribes, receives one message and drops its socket.
+fn run_devices(
+    cluster: &Cluster,
+    hosts: &[usize],
+    backend: &mut Connection,
+    prefix: &str,
+    count: usize,
+    profile: Profile,
+) {
+    let mut devices = Devices::connect(cluster, hosts, prefix, count, profile);
+    devices.subscribe();
+    devices.receive_from(backend);
+    devices.drop_sockets(cluster, hosts[0]);
 }
 
 fn timed<T>(request: impl FnOnce() -> T) -> (T, Duration) {

@@ -1,7 +1,8 @@
 //! Members that change their addresses, and members whose seeds name no other member.
 
-use crate::common::{cli, outcome};
+use crate::common::{call, cli, outcome};
 use rollcall_test_cluster::{Cluster, Options, config::ADMIN, deadline, ports};
+use serde_json::Value;
 use std::time::Duration;
 
 const ALARM_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,38 +37,100 @@ fn members_find_each_other_through_one_seed_after_all_addresses_have_changed() {
     cluster.assert_online(&[0, 1, 2], "device", true);
 }
 
+fn restart_with_seeds(cluster: &mut Cluster, place: usize, seeds: &[String]) {
+    let node = &mut cluster.nodes[place];
+    node.kill();
+    node.set_variable("ROLLCALL_CLUSTER__SEEDS", &seeds.join(","));
+    node.set_variable("ROLLCALL_CLUSTER__EXPECT_NODES", &seeds.len().to_string());
+    node.start();
+}
+
+fn mesh_addresses(cluster: &Cluster) -> Vec<String> {
+    cluster.nodes.iter().map(|node| node.addresses.mesh.to_string()).collect()
+}
+
+fn join(cluster: &Cluster, name: &str) -> (Option<i32>, String) {
+    outcome(cli(cluster, (0, ADMIN), &["join", name]).output())
+}
+
+fn assert_join_is_refused(cluster: &Cluster, name: &str, remedy: &str) {
+    let (code, text) = join(cluster, name);
+    assert!(code == Some(1) && text.contains(&format!("{name} cannot join")) && text.contains(remedy), "{text}");
+
+    let members = call(cluster, (0, ADMIN), "GET", "nodes", &Value::Null).text();
+    assert!(!members.contains(&format!("\"{name}\"")), "{members}");
+}
+
 #[test]
-fn the_first_node_of_a_grown_cluster_is_reported_and_rejoins_when_it_is_dialled() {
-    // Alone, because the empty node waits only a fixed time for its cluster to connect.
-    let options = Options { nodes: 1, alone: Some("depends on discovery timeouts"), ..Options::beside_others() };
-    let mut cluster = Cluster::start(options);
+fn a_cluster_grows_only_once_its_first_node_cannot_bootstrap_another() {
+    let mut cluster = Cluster::start(Options { nodes: 1, ..Options::beside_others() });
     wait_for_risk(&cluster, false);
 
-    let mut printed = String::new();
-    for name in ["n2", "n3"] {
-        let place = cluster.add_node(name);
-        cluster.wait_node_ready(place);
+    cluster.add_node("n2");
+    let seeds = mesh_addresses(&cluster);
+    assert_join_is_refused(&cluster, "n2", &format!("cluster.seeds = {seeds:?} and cluster.expect_nodes = 2 on n1,"));
 
-        let (code, text) = outcome(cli(&cluster, (0, ADMIN), &["join", name]).output());
-        assert_eq!(code, Some(0), "{text}");
-        assert!(text.contains("would bootstrap a second"), "{text}");
-        printed = text;
-    }
+    restart_with_seeds(&mut cluster, 0, &seeds);
+    cluster.wait_ready();
+    let (code, text) = join(&cluster, "n2");
+    assert_eq!(code, Some(0), "{text}");
 
-    let seeds: Vec<String> = cluster.nodes.iter().map(|node| node.addresses.mesh.to_string()).collect();
-    let remedy = format!("cluster.seeds = {seeds:?} and cluster.expect_nodes = 3 on n1,");
-    assert!(printed.contains(&remedy) && printed.matches("warning").count() == 1, "{printed}");
+    let third = cluster.add_node("n3");
+    cluster.wait_node_ready(third);
+    let (code, text) = join(&cluster, "n3");
+    assert_eq!(code, Some(0), "{text}");
 
+    // No member knows the new address, so only the seeds lead the empty node to its cluster.
     let _device = cluster.connect(1, "device");
     cluster.nodes[0].kill();
     std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
-    cluster.start_all();
+    cluster.nodes[0].addresses.mesh.set_port(ports::free());
+
+    let seeds = mesh_addresses(&cluster);
+    cluster.nodes[0].set_variable("ROLLCALL_LISTENERS__MESH", &seeds[0]);
+    restart_with_seeds(&mut cluster, 0, &seeds[..2]);
+    cluster.wait_node_ready(0);
     cluster.assert_online(&[0], "device", true);
+}
+
+#[test]
+fn a_member_whose_seeds_have_become_unsafe_stops_growth_but_rejoins_when_it_is_dialled() {
+    // Alone, because the empty node waits only a fixed time for its cluster to connect.
+    let mut cluster = Cluster::alone("depends on discovery timeouts");
+    let seeds = mesh_addresses(&cluster);
+    let _device = cluster.connect(0, "device");
+
+    cluster.nodes[2].kill();
+    std::fs::remove_dir_all(cluster.data_dir(2)).unwrap();
+    restart_with_seeds(&mut cluster, 2, &seeds[2..]);
+    cluster.wait_node_ready(2);
+    cluster.assert_online(&[2], "device", true);
     wait_for_risk(&cluster, true);
 
-    cluster.nodes[0].kill();
-    cluster.nodes[0].set_variable("ROLLCALL_CLUSTER__SEEDS", &seeds.join(","));
-    cluster.nodes[0].set_variable("ROLLCALL_CLUSTER__EXPECT_NODES", "3");
-    cluster.start_all();
+    // The new node reaches only n1, which must query n3.
+    let fourth = cluster.add_node("n4");
+    restart_with_seeds(&mut cluster, fourth, &seeds[..1]);
+    deadline::until("the refusal is reported", ALARM_TIMEOUT, || match join(&cluster, "n4") {
+        (_, text) if text.contains("n4 cannot join") => Ok(()),
+        (_, text) => Err(text),
+    });
+    assert_join_is_refused(&cluster, "n4", "cluster.expect_nodes = 3 on n3,");
+
+    restart_with_seeds(&mut cluster, 2, &seeds);
+    cluster.wait_ready();
     wait_for_risk(&cluster, false);
+}
+
+#[test]
+fn a_pod_admits_a_new_pod_whose_safe_seeds_it_gets_with_the_rollout() {
+    let variables = &[("ROLLCALL_SHARED_SEEDS", "true")];
+    let mut cluster = Cluster::start(Options { nodes: 1, variables, ..Options::beside_others() });
+
+    let second = cluster.add_node("n2");
+    assert_join_is_refused(&cluster, "n2", "helm upgrade");
+
+    let seeds = mesh_addresses(&cluster);
+    restart_with_seeds(&mut cluster, second, &seeds);
+    cluster.wait_node_ready(second);
+    assert!(call(&cluster, (0, ADMIN), "GET", "nodes", &Value::Null).text().contains("\"n2\""));
 }

@@ -1,6 +1,6 @@
 """Counts the TCP payload on the bridge `peers` of a test cluster: meter.py MARK ADDRESS.
 
-For each input line it prints five totals: the bytes, how often MARK occurs in them, the same two for the packets
+For each input line it prints four totals: the bytes, how often MARK occurs in them, the bytes
 to ADDRESS, and the packets that the capture has dropped. A repeated segment counts once.
 """
 
@@ -44,7 +44,7 @@ def main() -> None:
     capture.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_BYTES)
     capture.bind(("peers", ETH_P_IP))
     flows: dict[bytes, Flow] = {}
-    totals = [0] * 5
+    totals = [0] * 4
     while True:
         is_requested = select.select([0], [], [], READ_INTERVAL_S)[0]
         while True:
@@ -57,13 +57,14 @@ def main() -> None:
             segment = packet[(packet[0] & 15) * 4 :]
             flow = flows.setdefault(packet[12:20] + segment[:4], Flow(mark))
             size, marks = flow.add(int.from_bytes(segment[4:8], "big"), segment[(segment[12] >> 4) * 4 :])
-            for column in (0, 2) if packet[16:20] == watched else (0,):
-                totals[column] += size
-                totals[column + 1] += marks
+            totals[0] += size
+            totals[1] += marks
+            if packet[16:20] == watched:
+                totals[2] += size
         if is_requested:
             if not os.read(0, 1):
                 return
-            totals[4] += struct.unpack("II", capture.getsockopt(SOL_PACKET, PACKET_STATISTICS, 8))[1]
+            totals[3] += struct.unpack("II", capture.getsockopt(SOL_PACKET, PACKET_STATISTICS, 8))[1]
             print(*totals, flush=True)
 
 

@@ -7,18 +7,17 @@ use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The meter counts the client ids that contain this text.
-pub(super) const MARK: &str = "Zq7dev";
+/// The meter counts how often this text is readable.
+pub(crate) const MARK: &str = "Zq7dev";
 
 /// The TCP payload of a period.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Traffic {
-    pub(super) seconds: f64,
-    pub(super) mesh_bytes: f64,
-    pub(super) mesh_ids: f64,
+pub(crate) struct Traffic {
+    pub(crate) seconds: f64,
+    pub(crate) mesh_bytes: f64,
+    pub(crate) marks: f64,
     /// Received by the watched node.
-    pub(super) watched_bytes: f64,
-    pub(super) watched_ids: f64,
+    pub(crate) watched_bytes: f64,
 }
 
 impl Traffic {
@@ -26,26 +25,25 @@ impl Traffic {
         Traffic {
             seconds: self.seconds - other.seconds * times,
             mesh_bytes: self.mesh_bytes - other.mesh_bytes * times,
-            mesh_ids: self.mesh_ids - other.mesh_ids * times,
+            marks: self.marks - other.marks * times,
             watched_bytes: self.watched_bytes - other.watched_bytes * times,
-            watched_ids: self.watched_ids - other.watched_ids * times,
         }
     }
 
     /// Subtracts what the rates of `idle` amount to in this period.
-    pub(super) fn beyond(self, idle: Traffic) -> Traffic {
+    pub(crate) fn beyond(self, idle: Traffic) -> Traffic {
         Traffic { seconds: self.seconds, ..self.minus(idle, self.seconds / idle.seconds) }
     }
 }
 
-pub(super) struct Meter {
+pub(crate) struct Meter {
     process: Process,
     replies: Lines<BufReader<ChildStdout>>,
     started: Instant,
 }
 
 impl Meter {
-    pub(super) fn start(cluster: &Cluster, watched: usize) -> Meter {
+    pub(crate) fn start(cluster: &Cluster, watched: usize) -> Meter {
         let network = cluster.network.as_ref().unwrap();
         let switch = network.switch();
         let address = network.peer_address(watched).to_string();
@@ -62,17 +60,17 @@ impl Meter {
     }
 
     /// Returns the traffic since the start.
-    pub(super) fn total(&mut self) -> Traffic {
+    pub(crate) fn total(&mut self) -> Traffic {
         self.process.0.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
         let reply = self.replies.next().expect("the capture is running").unwrap();
         let numbers: Vec<f64> = reply.split(' ').map(|number| number.parse().unwrap()).collect();
-        let [mesh_bytes, mesh_ids, watched_bytes, watched_ids, dropped] = numbers[..] else { panic!("{reply}") };
+        let [mesh_bytes, marks, watched_bytes, dropped] = numbers[..] else { panic!("{reply}") };
         assert_eq!(dropped, 0.0, "the capture dropped packets");
-        Traffic { seconds: self.started.elapsed().as_secs_f64(), mesh_bytes, mesh_ids, watched_bytes, watched_ids }
+        Traffic { seconds: self.started.elapsed().as_secs_f64(), mesh_bytes, marks, watched_bytes }
     }
 
     /// Returns the traffic during `work` and the period after it.
-    pub(super) fn measure(&mut self, work: impl FnOnce(), period: Duration) -> Traffic {
+    pub(crate) fn measure(&mut self, work: impl FnOnce(), period: Duration) -> Traffic {
         let before = self.total();
         work();
         deadline::holds("the capture is running", period, || match self.process.0.try_wait() {
