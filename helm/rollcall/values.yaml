@@ -25,7 +25,7 @@ imagePullSecrets: []
 cluster:
   # -- Name of the Rollcall cluster. A node with a different cluster name is rejected.
   name: rollcall
-  # -- Number of pods, starting at pod 0, that bootstrap the cluster. Additional pods join the existing cluster. Change it after installation only if the alarm `second_cluster_risk` names a value; that restarts the pods.
+  # -- Number of pods, starting at pod 0, that bootstrap the cluster. Additional pods join the existing cluster. A value below 3 grows with `replicas`, up to 3; that restarts the pods.
   bootstrapNodes: 3
   # -- Declares that the cluster exists, which Argo CD and `helm template` cannot detect. They need it to scale in below `cluster.bootstrapNodes`.
   bootstrapped: false
@@ -34,7 +34,7 @@ cluster:
   # -- Number of replicas of each partition at bootstrap. Change it later with `rollcall replicas`.
   copies: 3
   tls:
-    # -- Use mutual TLS between nodes, in addition to the cluster secret.
+    # -- Use certificates from your own CA between nodes, in place of those that derive from the cluster secret.
     enabled: false
     # -- Secret with `ca.crt`, `tls.crt` and `tls.key`, valid for every pod's DNS name. Leave empty if you use cert-manager.
     secretName: ""

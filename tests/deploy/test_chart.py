@@ -243,11 +243,19 @@ class Pods(unittest.TestCase):
             self.assertEqual(three.one("StatefulSet")["spec"]["template"], other.one("StatefulSet")["spec"]["template"])
         self.assertEqual(five.one("StatefulSet")["spec"]["replicas"], 5)
 
-    def test_scaling_with_few_bootstrap_nodes_restarts_no_pod(self) -> None:
+    def test_few_bootstrap_nodes_grow_with_the_replicas_up_to_three(self) -> None:
+        for bootstrap_nodes, replicas, expected in (1, 1, 1), (1, 2, 2), (1, 3, 3), (2, 3, 3), (1, 5, 3), (5, 7, 5):
+            node = Rendered({"replicas": replicas, "cluster": {"bootstrapNodes": bootstrap_nodes}}, upgrade=True).node()
+            environment = {variable["name"]: variable.get("value") for variable in node["env"]}
+            self.assertEqual(environment["ROLLCALL_CLUSTER__EXPECT_NODES"], str(expected))
+            self.assertEqual(len(environment["ROLLCALL_CLUSTER__SEEDS"].split(",")), expected)
+            self.assertEqual(environment["ROLLCALL_SHARED_SEEDS"], "true")
+
+    def test_scaling_beyond_three_with_few_bootstrap_nodes_restarts_no_pod(self) -> None:
         for bootstrap_nodes in (1, 2):
-            values = [{"replicas": count, "cluster": {"bootstrapNodes": bootstrap_nodes}} for count in (2, 3)]
-            two, three = (Rendered(one, upgrade=True).node() for one in values)
-            self.assertEqual(two, three)
+            values = [{"replicas": count, "cluster": {"bootstrapNodes": bootstrap_nodes}} for count in (3, 5)]
+            three, five = (Rendered(one, upgrade=True).node() for one in values)
+            self.assertEqual(three, five)
 
     def test_alive_is_not_ready(self):
         # A lost quorum must not restart anybody.

@@ -70,12 +70,18 @@ app.kubernetes.io/component: node
 {{ include "rollcall.peers" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{- /* Mesh addresses of the bootstrap nodes. The list does not depend on `replicas`, so scaling restarts no pod. */ -}}
+{{- /* One or two pods of a larger cluster must not be able to bootstrap another one. From three replicas on, the number
+       is constant, so scaling restarts no pod. */ -}}
+{{- define "rollcall.bootstrapNodes" -}}
+{{ max .Values.cluster.bootstrapNodes (min .Values.replicas 3) }}
+{{- end -}}
+
+{{- /* Mesh addresses of the bootstrap nodes. */ -}}
 {{- define "rollcall.seeds" -}}
 {{- $name := include "rollcall.fullname" . -}}
 {{- $domain := include "rollcall.domain" . -}}
 {{- $seeds := list -}}
-{{- range $ordinal := until (int .Values.cluster.bootstrapNodes) -}}
+{{- range $ordinal := until (include "rollcall.bootstrapNodes" . | int) -}}
 {{- $seeds = append $seeds (printf "%s-%d.%s:7400" $name $ordinal $domain) -}}
 {{- end -}}
 {{- join "," $seeds -}}

@@ -31,7 +31,9 @@
 - name: ROLLCALL_CLUSTER__SEEDS
   value: {{ include "rollcall.seeds" . | quote }}
 - name: ROLLCALL_CLUSTER__EXPECT_NODES
-  value: {{ .Values.cluster.bootstrapNodes | quote }}
+  value: {{ include "rollcall.bootstrapNodes" . | quote }}
+- name: ROLLCALL_SHARED_SEEDS
+  value: "true"
 - name: ROLLCALL_CLUSTER__PARTITIONS
   value: {{ .Values.cluster.partitions | quote }}
 - name: ROLLCALL_CLUSTER__REPLICAS
