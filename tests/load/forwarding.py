@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Measures the nodes' CPU time per message that crosses the mesh, and prints a Markdown table with a column per program.
+"""Measures the nodes' CPU time per message that crosses the mesh, and prints a column per program.
 
 Three nodes run on default settings. Publishers on the first send at a fixed rate to subscribers on the second. The CPU
-time of an idle cluster is subtracted. The programs take turns, so that a change in the machine's load affects all of them.
+time of an idle cluster is subtracted. The programs take turns, so that other load affects all of them.
 """
 
 import argparse
