@@ -12,5 +12,6 @@ pub mod kernel;
 pub mod memory;
 pub mod net;
 pub mod open_files;
+pub mod private_files;
 pub mod process;
 pub mod timer;

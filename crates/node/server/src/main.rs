@@ -41,6 +41,12 @@ fn main() -> ExitCode {
     // On a usage error, this exits with code 2.
     let matches = command.get_matches_from(words);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+
+    // Completions and man pages are installed for all accounts.
+    if !matches!(cli.command, Command::Completions(_) | Command::ManPages { .. }) {
+        rollcall_platform::private_files::restrict_new_files();
+    }
+
     match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -38,6 +38,7 @@ mod log_store;
 pub mod metrics;
 mod monitoring_file;
 mod page_cache;
+mod permissions;
 mod raft_types;
 mod running_file;
 mod runtime;

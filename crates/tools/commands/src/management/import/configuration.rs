@@ -4,15 +4,16 @@ use crate::partial_file::PartialFile;
 use rollcall_terminal::{failure::Failure, output};
 use rollcall_text_files::decode_text;
 use std::{
-    fs::{self, Metadata, Permissions},
-    io::{ErrorKind, Write as _},
+    fs::{self, File, Metadata, Permissions},
+    io::{self, ErrorKind, Write as _},
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown},
     path::Path,
 };
 use toml::{Table, Value};
 
-/// The translated configuration has no secrets, and the node's user must be able to read it.
-const NEW_FILE_MODE: u32 = 0o644;
+const GROUP_READABLE_MODE: u32 = 0o640;
+/// The permissions of a directory that only its owner and its group can enter, such as the package's `/etc/rollcall`.
+const GROUP_DIRECTORY_MODE: u32 = 0o750;
 /// Keys that a merge removes unless the import sets them, because they would admit clients that Mosquitto rejects.
 const REPLACED_KEYS: [(&str, &[&str]); 2] = [
     ("listeners", &["mqtts", "ws", "wss"]),
@@ -75,10 +76,14 @@ fn save(path: &Path, bytes: &[u8], original: Option<&Metadata>) -> Result<(), Fa
 
 /// The file gets the owner and the mode of `original`, which may hold secrets.
 fn commit(path: &Path, bytes: &[u8], original: Option<&Metadata>) -> Result<(), Failure> {
-    let mode = original.map_or(Permissions::from_mode(NEW_FILE_MODE), Metadata::permissions);
     PartialFile::create_beside(path)?.write_and_commit(|file| {
-        fchown(&*file, original.map(Metadata::uid), original.map(Metadata::gid))
-            .and_then(|()| file.set_permissions(mode))
+        let permitted = match original {
+            Some(original) => fchown(&*file, Some(original.uid()), Some(original.gid()))
+                .and_then(|()| file.set_permissions(original.permissions())),
+            None => share_with_directory_group(file, path),
+        };
+
+        permitted
             .and_then(|()| file.write_all(bytes))
             .map_err(|error| Failure::io(format_args!("cannot write {}", path.display()), &error))
     })?;
@@ -86,9 +91,33 @@ fn commit(path: &Path, bytes: &[u8], original: Option<&Metadata>) -> Result<(), 
     Ok(())
 }
 
+/// A node reads the files that root puts into its configuration directory through that directory's group.
+fn share_with_directory_group(file: &File, path: &Path) -> io::Result<()> {
+    let directory = fs::metadata(path.with_file_name("."))?;
+    let is_for_service = directory.uid() == 0 && directory.mode() & 0o777 == GROUP_DIRECTORY_MODE;
+    if !is_for_service {
+        return Ok(());
+    }
+
+    fchown(file, None, Some(directory.gid()))?;
+    file.set_permissions(Permissions::from_mode(GROUP_READABLE_MODE))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_file_is_private_except_to_the_group_of_a_service_directory() {
+        let folder = tempfile::tempdir().unwrap();
+        let is_root = folder.path().metadata().unwrap().uid() == 0;
+        for (directory_mode, expected) in [(0o755, 0o600), (0o750, if is_root { 0o640 } else { 0o600 })] {
+            fs::set_permissions(&folder, Permissions::from_mode(directory_mode)).unwrap();
+            let path = folder.path().join(format!("{directory_mode:o}.toml"));
+            write(&path, "[auth]\n", false).unwrap();
+            assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, expected);
+        }
+    }
 
     #[test]
     fn a_merge_keeps_the_data_directory_the_administrator_and_the_file_mode() {
