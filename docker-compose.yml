@@ -6,14 +6,17 @@
 #
 # deploy/compose/quic.yml adds MQTT over QUIC, which needs a certificate.
 #
-# All ports are published on loopback only. The passwords and the cluster secret have well-known defaults: change them
-# before you expose a port to others.
+# All ports are published on loopback only. The passwords are random, unless you set them for the service `secrets`:
+#
+#   docker compose exec n1 cat /run/secrets/admin-password
 x-node: &node
   image: rollcall:local
   restart: unless-stopped
   # Checks readiness: the node has joined, is caught up and holds a lease. Compose does not restart unhealthy containers.
   healthcheck:
     test: ["CMD", "rollcall-healthcheck", "ready"]
+  depends_on: &after-secrets
+    secrets: {condition: service_completed_successfully}
   init: false
   read_only: true
   cap_drop: [ALL]
@@ -26,13 +29,13 @@ x-settings: &settings
   ROLLCALL_CLUSTER__NAME: compose
   ROLLCALL_CLUSTER__SEEDS: n1:7400,n2:7400,n3:7400
   ROLLCALL_CLUSTER__EXPECT_NODES: "3"
-  # Password verifiers, which make logins cheap, need a secret of at least 16 bytes.
-  ROLLCALL_CLUSTER__SECRET: ${ROLLCALL_SECRET:-change-me}
+  ROLLCALL_CLUSTER__SECRET_FILE: /run/secrets/cluster-secret
   # Passed on only if it is set, during a rotation of the secret.
   ROLLCALL_CLUSTER__ACCEPTED_SECRETS:
-  ROLLCALL_ADMIN_PASSWORD: ${ROLLCALL_ADMIN_PASSWORD:-change-me-too}
+  ROLLCALL_ADMIN_PASSWORD_FILE: /run/secrets/admin-password
+  ROLLCALL_AUTH__METRICS_TOKEN_FILE: /run/secrets/metrics-token
   ROLLCALL_AUTH__BOOTSTRAP_USERS__0__USERNAME: user0
-  ROLLCALL_AUTH__BOOTSTRAP_USERS__0__PASSWORD: ${ROLLCALL_USER0_PASSWORD:-secret0}
+  ROLLCALL_AUTH__BOOTSTRAP_USERS__0__PASSWORD_FILE: /run/secrets/user0-password
   ROLLCALL_AUTH__BOOTSTRAP_USERS__0__ROLE: client
   ROLLCALL_LISTENERS__MQTT: 0.0.0.0:1883
   ROLLCALL_LISTENERS__WS: 0.0.0.0:8083
@@ -41,6 +44,19 @@ x-settings: &settings
   ROLLCALL_LISTENERS__MESH: 0.0.0.0:7400
 
 services:
+  # Runs once before the others.
+  secrets:
+    image: ${RUNTIME_IMAGE:-debian:bookworm-slim}
+    entrypoint: ["sh", "/create-secrets"]
+    working_dir: /secrets
+    user: "0"
+    network_mode: none
+    environment:
+      ROLLCALL_SECRET:
+      ROLLCALL_ADMIN_PASSWORD:
+      ROLLCALL_USER0_PASSWORD:
+    volumes: ["./deploy/compose/create-secrets:/create-secrets:ro", "secrets:/secrets"]
+
   n1:
     <<: *node
     build:
@@ -54,7 +70,7 @@ services:
       ROLLCALL_NODE__NAME: n1
       ROLLCALL_NODE__ADVERTISE_HOST: n1
     ports: ["127.0.0.1:1881:1883", "127.0.0.1:8181:8080", "127.0.0.1:8191:8081"]
-    volumes: ["n1:/var/lib/rollcall"]
+    volumes: ["n1:/var/lib/rollcall", "secrets:/run/secrets:ro"]
 
   n2:
     <<: *node
@@ -65,7 +81,7 @@ services:
       ROLLCALL_NODE__NAME: n2
       ROLLCALL_NODE__ADVERTISE_HOST: n2
     ports: ["127.0.0.1:1882:1883", "127.0.0.1:8182:8080", "127.0.0.1:8192:8081"]
-    volumes: ["n2:/var/lib/rollcall"]
+    volumes: ["n2:/var/lib/rollcall", "secrets:/run/secrets:ro"]
 
   n3:
     <<: *node
@@ -76,24 +92,26 @@ services:
       ROLLCALL_NODE__NAME: n3
       ROLLCALL_NODE__ADVERTISE_HOST: n3
     ports: ["127.0.0.1:1883:1883", "127.0.0.1:8183:8080", "127.0.0.1:8193:8081"]
-    volumes: ["n3:/var/lib/rollcall"]
+    volumes: ["n3:/var/lib/rollcall", "secrets:/run/secrets:ro"]
 
   prometheus:
     image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}
     restart: unless-stopped
     command: ["--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/prometheus"]
-    ports: ["127.0.0.1:9090:9090"]
+    # It publishes no port, because it has no login. Query it through Grafana.
+    depends_on: *after-secrets
     volumes:
       - ./deploy/compose/prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ./helm/rollcall/alerts/rollcall.yml:/etc/prometheus/rollcall.yml:ro
       - prometheus:/prometheus
+      - secrets:/run/secrets:ro
 
   grafana:
     image: ${GRAFANA_IMAGE:-grafana/grafana:12.1.0}
     restart: unless-stopped
+    depends_on: *after-secrets
     environment:
-      GF_AUTH_ANONYMOUS_ENABLED: "true"
-      GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
+      GF_SECURITY_ADMIN_PASSWORD__FILE: /run/secrets/admin-password
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /var/lib/grafana/dashboards/rollcall.json
     ports: ["127.0.0.1:3000:3000"]
     volumes:
@@ -101,6 +119,7 @@ services:
       - ./deploy/compose/grafana/dashboards.yml:/etc/grafana/provisioning/dashboards/rollcall.yml:ro
       - ./helm/rollcall/dashboards:/var/lib/grafana/dashboards:ro
       - grafana:/var/lib/grafana
+      - secrets:/run/secrets:ro
 
   # A single Kafka node without authentication, for trying sinks and sources.
   kafka:
@@ -144,6 +163,7 @@ services:
     volumes: ["postgres:/var/lib/postgresql"]
 
 volumes:
+  secrets:
   n1:
   n2:
   n3:

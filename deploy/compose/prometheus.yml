@@ -5,6 +5,8 @@ global:
 rule_files: [/etc/prometheus/rollcall.yml]
 scrape_configs:
   - job_name: rollcall
+    authorization:
+      credentials_file: /run/secrets/metrics-token
     static_configs:
       - targets: ["n1:8081", "n2:8081", "n3:8081"]
         labels:

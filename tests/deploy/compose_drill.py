@@ -9,6 +9,7 @@ Grafana has no place where it could come from here and is left out; Prometheus i
 
 import base64
 import json
+import os
 import signal
 import sys
 import time
@@ -27,8 +28,10 @@ from engine import STAND_IN, Engine, run, with_libraries
 ROOT = Path(__file__).resolve().parents[2]
 NODES = ["n1", "n2", "n3"]
 USER, PASSWORD = "user0", "secret0"
+os.environ["ROLLCALL_USER0_PASSWORD"] = PASSWORD
 # A dead node's clients are offline within its lease and a second; half of that more for a busy machine.
 OFFLINE_S = 9
+ADMIN_PASSWORD_FILE = "/run/secrets/admin-password"
 PROJECT = "rollcall-drill"
 
 
@@ -104,14 +107,17 @@ class Drill:
 
 
 def prometheus(path, **query):
-    address = f"http://127.0.0.1:9090/api/v1/{path}?{urllib.parse.urlencode(query)}"
+    container = compose("ps", "-q", "prometheus").strip()
+    host = run("docker", "inspect", "-f", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", container).strip()
+    address = f"http://{host}:9090/api/v1/{path}?{urllib.parse.urlencode(query)}"
     with urllib.request.urlopen(address, timeout=10) as answer:
         return json.load(answer)["data"]
 
 
 def store_resources() -> None:
     """Without a sink, a fleet with a device and an alert rule, their panels in the dashboard have no data."""
-    login = base64.b64encode(b"admin:change-me-too").decode()
+    password = compose("exec", "-T", "n1", "cat", ADMIN_PASSWORD_FILE).strip()
+    login = base64.b64encode(f"admin:{password}".encode()).decode()
     headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
     resources = {
         "sinks/copy": {"type": "republish", "topic": "copy"},
@@ -153,7 +159,7 @@ def images(engine, program):
     engine.add("debian:bookworm-slim", engine.debian(), 'CMD ["bash"]')
     files = {"/usr/local/bin/cargo": STAND_IN, "/opt/rollcall": program, **with_libraries("/usr/bin/strip")}
     engine.add_with("rust:1.100-bookworm", files)
-    changes = ['ENTRYPOINT ["/usr/bin/prometheus"]', "RUN mkdir /prometheus && chown 65534 /prometheus", "USER 65534"]
+    changes = ['ENTRYPOINT ["/usr/bin/prometheus"]', "RUN mkdir /prometheus && chown 65534 /prometheus", "USER 65534:65534"]
     engine.add_with("prom/prometheus:v3.5.0", with_libraries("/usr/bin/prometheus"), *changes)
 
 
@@ -161,7 +167,7 @@ def images_from_source(engine):
     """The same, with a build image that compiles: compiler and linker of Debian's, Rust and crates of this machine."""
     engine.add("debian:bookworm-slim", engine.debian(), 'CMD ["bash"]')
     add_builder(engine, "rust:1.100-bookworm")
-    changes = ['ENTRYPOINT ["/usr/bin/prometheus"]', "RUN mkdir /prometheus && chown 65534 /prometheus", "USER 65534"]
+    changes = ['ENTRYPOINT ["/usr/bin/prometheus"]', "RUN mkdir /prometheus && chown 65534 /prometheus", "USER 65534:65534"]
     engine.add_with("prom/prometheus:v3.5.0", with_libraries("/usr/bin/prometheus"), *changes)
 
 
@@ -279,7 +285,7 @@ def steps(run_):
     run_.ask(*NODES)
     run_.connect()
     run_.ask(*NODES)
-    inside = ("exec", "-T", "-e", "ROLLCALL_PASSWORD=change-me-too", "n2")
+    inside = ("exec", "-T", "-e", f"ROLLCALL_PASSWORD_FILE={ADMIN_PASSWORD_FILE}", "n2")
     members = json.loads(compose(*inside, "rollcall", "nodes", "--user", "admin", "--json"))["nodes"]
     assert sorted((node["id"], node["name"]) for node in members) == [(1, "n1"), (2, "n2"), (3, "n3")], members
     run_.say("all containers made anew over their volumes: the same members")

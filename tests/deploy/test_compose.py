@@ -2,8 +2,10 @@
 and the chart say the same. `compose_drill.py` runs them.
 """
 
+import os
 import re
 import shutil
+import subprocess
 import tempfile
 import tomllib
 import unittest
@@ -60,12 +62,18 @@ class Taken(unittest.TestCase):
     def test_the_overlay_for_quic_adds_a_udp_port_and_a_certificate_to_each_node(self):
         merged = composing.config(composing.V2, overlay=ROOT / "deploy/compose/quic.yml")
         self.assertIn("EXPOSE 14567/udp", DOCKERFILE)
+        mounts = {"/var/lib/rollcall", "/run/secrets", "/etc/rollcall/tls"}
         for name in ("n1", "n2", "n3"):
             node = yaml.safe_load(merged.stdout)["services"][name]
             udp = [(port["host_ip"], port["target"]) for port in node["ports"] if port["protocol"] == "udp"]
             self.assertEqual(udp, [("127.0.0.1", 14567)])
             self.assertEqual(node["environment"]["ROLLCALL_LISTENERS__QUIC"], "0.0.0.0:14567")
-            self.assertEqual({one["target"] for one in node["volumes"]}, {"/var/lib/rollcall", "/etc/rollcall/tls"})
+            self.assertEqual({one["target"] for one in node["volumes"]}, mounts)
+
+    def test_neither_prometheus_nor_grafana_is_published_without_a_login(self):
+        services = composing.services()
+        self.assertNotIn("ports", services["prometheus"])
+        self.assertNotIn("GF_AUTH_ANONYMOUS_ENABLED", services["grafana"]["environment"])
 
     def test_kafka_is_optional_and_advertises_addresses_that_nodes_and_host_can_reach(self):
         self.assertNotIn("kafka", composing.services())
@@ -86,6 +94,23 @@ class Taken(unittest.TestCase):
         self.assertEqual([port["host_ip"] for port in postgres["ports"]], ["127.0.0.1"])
         login = "//{POSTGRES_USER}@postgres/{POSTGRES_DB}?sslmode=disable` with the password `{POSTGRES_PASSWORD}`"
         self.assertIn(login.format(**postgres["environment"]), (ROOT / "docs/operating/deploy.md").read_text())
+
+
+@unittest.skipUnless(os.geteuid() == 0, "changing the owner of a file needs root")
+class Secrets(unittest.TestCase):
+    def create(self, folder, **variables):
+        script = ROOT / "deploy/compose/create-secrets"
+        subprocess.run([script], cwd=folder, env=variables | {"PATH": os.environ["PATH"]}, check=True, timeout=30)
+        return {path.name: path.read_text().strip() for path in Path(folder).iterdir()}
+
+    def test_secrets_are_random_and_permanent_unless_they_are_given(self):
+        with tempfile.TemporaryDirectory() as folder:
+            first = self.create(folder)
+            self.assertEqual(set(first), set(re.findall(r"/run/secrets/([\w-]+)", composing.FILE.read_text())))
+            self.assertEqual([len(secret) for secret in set(first.values())], [32] * len(first))
+            self.assertEqual({path.stat().st_mode & 0o777 for path in Path(folder).iterdir()}, {0o440})
+
+            self.assertEqual(self.create(folder, ROLLCALL_SECRET="a $b"), first | {"cluster-secret": "a $b"})
 
 
 class Image(unittest.TestCase):
