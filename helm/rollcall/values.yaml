@@ -250,7 +250,7 @@ networkPolicy:
   enabled: true
   # -- Sources allowed to reach MQTT and HTTP, in the format of a NetworkPolicy's `from`. Empty allows all sources.
   clientsFrom: []
-  # -- Sources allowed to reach the admin port in addition to the release's pods, in the format of a NetworkPolicy's `from`. Add Prometheus here.
+  # -- Sources allowed to reach the admin port in addition to the release's pods, in the format of a NetworkPolicy's `from`. If it is empty, `metrics.serviceMonitor.enabled` admits the Prometheus pods of all namespaces.
   adminFrom: []
 
 serviceAccount:
@@ -263,11 +263,11 @@ serviceAccount:
 
 metrics:
   serviceMonitor:
-    # -- Create a ServiceMonitor, so that the Prometheus operator scrapes every node.
+    # -- Create a ServiceMonitor, so that the Prometheus operator scrapes every node. The chart generates a token for it, so changing this restarts the nodes.
     enabled: false
     # -- Scrape interval.
     interval: 15s
-    # -- Secret whose key `token` holds an API token with scope `read`, for `config.auth.protect_metrics`.
+    # -- Secret whose key `token` holds an API token with scope `read`, in place of the generated token. With `secrets.existingSecret`, the metrics hide the names of fleets and sinks until you set this.
     tokenSecret: ""
     # -- Labels by which your Prometheus selects the ServiceMonitor.
     labels: {}

@@ -132,14 +132,34 @@ class Names(unittest.TestCase):
         ):
             self.assertEqual(len(complaints_about(expression, known)), 1, expression)
 
-    def test_the_scraper_sends_a_token_only_if_it_has_a_secret(self) -> None:
-        for secret, expected in (("", None), ("scraper", {"credentials": {"name": "scraper", "key": "token"}})):
-            values = {
-                "config": {"auth": {"protect_metrics": bool(secret)}},
-                "metrics": {"serviceMonitor": {"enabled": True, "tokenSecret": secret}},
-            }
-            (endpoint,) = Rendered(values).one("ServiceMonitor")["spec"]["endpoints"]
+    def test_the_scraper_and_the_nodes_share_a_generated_token(self) -> None:
+        rendered = Rendered({"metrics": {"serviceMonitor": {"enabled": True}}})
+        (endpoint,) = rendered.one("ServiceMonitor")["spec"]["endpoints"]
+        credentials = endpoint["authorization"]["credentials"]
+        self.assertEqual(list(rendered.one("Secret", credentials["name"])["data"]), [credentials["key"]])
+        self.assertIn(credentials["name"], json.dumps(rendered.pod()["volumes"]))
+        self.assertIn("METRICS_TOKEN_FILE", json.dumps(rendered.node()))
+        self.assertNotIn("METRICS_TOKEN_FILE", json.dumps(rendered.job("check-settings")))
+
+    def test_no_token_is_generated_beside_an_existing_secret(self) -> None:
+        for token, secret, expected in (("", "all", None), ("own", "", {"credentials": {"name": "own", "key": "token"}})):
+            monitor = {"enabled": True, "tokenSecret": token}
+            rendered = Rendered({"secrets": {"existingSecret": secret}, "metrics": {"serviceMonitor": monitor}})
+            (endpoint,) = rendered.one("ServiceMonitor")["spec"]["endpoints"]
             self.assertEqual(endpoint.get("authorization"), expected)
+            self.assertNotIn("METRICS_TOKEN_FILE", json.dumps(rendered.node()))
+
+    def test_the_network_policy_admits_prometheus_unless_the_sources_are_listed(self) -> None:
+        listed = [{"ipBlock": {"cidr": "192.0.2.0/24"}}]
+        for enabled, sources, is_admitted in ((True, [], True), (True, listed, False), (False, [], False)):
+            values = {"metrics": {"serviceMonitor": {"enabled": enabled}}, "networkPolicy": {"adminFrom": sources}}
+            self.assertEqual("prometheus" in json.dumps(Rendered(values).one("NetworkPolicy")), is_admitted)
+
+    def test_only_labels_with_names_are_hidden_without_credentials(self) -> None:
+        source = (ROOT / "crates/api/http-gateway/src/hidden_names.rs").read_text()
+        public = set(re.findall(r'"(\w+)"', re.search(r"const PUBLIC_LABELS[^=]*=([^;]*);", source)[1]))
+        labels = set().union(*(labels for _, labels in exported().values()))
+        self.assertEqual(labels - public, {"fleet", "group", "name", "rule", "sink", "source", "subject"})
 
     def test_every_alert_has_a_severity_and_says_what_to_do(self) -> None:
         for rule in alert_rules():

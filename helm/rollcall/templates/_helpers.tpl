@@ -130,6 +130,13 @@ rollcall/keep-or-set-secrets.existingSecret-{{ randAlphaNum 8 }}
 {{- .Values.secrets.existingSecret | default (printf "%s-backup" (include "rollcall.fullname" .)) -}}
 {{- end -}}
 
+{{- /* The name of the generated Secret with `auth.metrics_token`, or nothing. */ -}}
+{{- define "rollcall.generatedMetricsSecret" -}}
+{{- if and .Values.metrics.serviceMonitor.enabled (not .Values.metrics.serviceMonitor.tokenSecret) (not .Values.secrets.existingSecret) -}}
+{{ include "rollcall.fullname" . }}-metrics
+{{- end -}}
+{{- end -}}
+
 {{- define "rollcall.serviceAccount" -}}
 {{- if .Values.serviceAccount.create -}}
 {{ .Values.serviceAccount.name | default (include "rollcall.fullname" .) }}

@@ -58,6 +58,10 @@
 - name: ROLLCALL_AUTH__BACKUP_TOKEN_FILE
   value: /etc/rollcall/secrets/backup-token
 {{- end }}
+{{- if and (include "rollcall.generatedMetricsSecret" .) (not .Preflight) }}
+- name: ROLLCALL_AUTH__METRICS_TOKEN_FILE
+  value: /etc/rollcall/secrets/metrics-token
+{{- end }}
 # Credentials for CLI commands run with `kubectl exec`.
 - name: ROLLCALL_USER
   value: admin
@@ -204,6 +208,14 @@
           items:
             - key: backup-token
               path: backup-token
+      {{- end }}
+      {{- with include "rollcall.generatedMetricsSecret" . }}
+      - secret:
+          optional: {{ $optional }}
+          name: {{ . }}
+          items:
+            - key: token
+              path: metrics-token
       {{- end }}
       {{- range $index, $key := list (include "rollcall.clusterSecretKey" .) .Values.secrets.acceptedClusterSecretKey | compact }}
       - secret:

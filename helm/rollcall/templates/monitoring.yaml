@@ -19,7 +19,7 @@ spec:
   endpoints:
     - port: admin
       path: /metrics
-      {{- with .Values.metrics.serviceMonitor.tokenSecret }}
+      {{- with .Values.metrics.serviceMonitor.tokenSecret | default (include "rollcall.generatedMetricsSecret" .) }}
       authorization:
         credentials:
           name: {{ . | quote }}

@@ -32,6 +32,17 @@ spec:
         {{- toYaml . | nindent 8 }}
       ports:
         - port: admin
+    {{- else }}
+    {{- if .Values.metrics.serviceMonitor.enabled }}
+    # The pods of the Prometheus operator's servers and agents.
+    - from:
+        - namespaceSelector: {}
+          podSelector:
+            matchExpressions:
+              - {key: app.kubernetes.io/name, operator: In, values: [prometheus, prometheus-agent]}
+      ports:
+        - port: admin
+    {{- end }}
     {{- end }}
     - ports:
         {{- if not .Values.tls.only }}

@@ -68,7 +68,6 @@ const BY_NAME = {
   listener_closed: page("listeners", "listeners"),
   no_quota_share: quota,
   limit_reached: ({ node }) => ["limits", href("settings", "", { node, search: "limits." })],
-  metrics_exposed: ({ node }) => ["settings", href("settings", "", { node, search: "metrics" })],
   second_cluster_risk: ({ node }) => ["settings", href("settings", "", { node, search: "cluster." })],
   queue_filling: subjectPage("client", "clients"),
   inbox_group_filling: largestQueues,

@@ -7,15 +7,17 @@ use crate::{
     data_plane::worker::{WorkerFactory, WorkerThread, into_buffered},
     error_response::{Problem, READ_METHODS},
     fleet_gauges,
+    hidden_names::hide_names,
     request::{
         authentication::{authenticate, explain_rejected_token, is_blocked, source_address},
+        bearer::has_token,
         proxies::apply_forwarded_for,
     },
     response::{json, uncached_response},
 };
 use actix_http::{
     ConnectionType, Method, Request, Response, StatusCode,
-    header::{HeaderValue, WWW_AUTHENTICATE},
+    header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE},
 };
 use actix_web::dev::{Service, ServiceFactory};
 use bytes::Bytes;
@@ -33,6 +35,8 @@ use std::{
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+const HIDDEN_NAMES_COMMENT: &str =
+    "# Names are hidden. To see them, send auth.metrics_token, or a valid API token with scope read for all fleets.";
 /// The console marks its requests with this header.
 const SCRIPT_HEADER: &str = "x-requested-with";
 /// A `Basic` challenge would make the browser open its own password prompt over the console.
@@ -47,6 +51,8 @@ pub struct Probes {
     pub metrics: RenderMetrics,
     /// `auth.protect_metrics`: `/metrics` needs credentials.
     pub protect_metrics: bool,
+    /// `auth.metrics_token`: a bearer token that can only read `/metrics`.
+    pub metrics_token: Option<Arc<str>>,
     /// Renders only the metrics that the closure records, and then forgets them.
     pub transient_metrics: fn(&dyn Fn()) -> String,
     pub management: ManagementApi,
@@ -160,7 +166,11 @@ impl AdminService {
 }
 
 /// Uses only this node's copy of the credentials, so a node without a quorum can still be scraped.
-async fn authorize_scrape(thread: &WorkerThread, request: &Request) -> Result<(), Problem> {
+async fn authorize_scrape(thread: &WorkerThread, probes: &Probes, request: &Request) -> Result<(), Problem> {
+    if probes.metrics_token.as_deref().is_some_and(|token| has_token(request, token)) {
+        return Ok(());
+    }
+
     let deps = &thread.worker()?.deps;
     let account = authenticate(deps, request).await?;
     account.restriction.check_route(&[Scope::Read], false)?;
@@ -171,17 +181,24 @@ async fn authorize_scrape(thread: &WorkerThread, request: &Request) -> Result<()
 }
 
 async fn scrape(thread: &WorkerThread, probes: &Probes, request: &Request) -> Response<Bytes> {
-    if probes.protect_metrics
-        && let Err(problem) = authorize_scrape(thread, request).await
-    {
-        return explain_rejected_token(problem, request).response();
-    }
+    let is_checked = probes.protect_metrics || request.head().headers().contains_key(AUTHORIZATION);
+    let shows_names = is_checked
+        && match authorize_scrape(thread, probes, request).await {
+            Ok(()) => true,
+            Err(problem) if probes.protect_metrics => return explain_rejected_token(problem, request).response(),
+            // An expired token must not silence the alerts.
+            Err(_) => false,
+        };
 
     let mut text = (probes.metrics)();
     if let Ok(worker) = thread.worker()
         && let Some(summaries) = fleet_gauges::read(&worker.deps).await
     {
         text.push_str(&(probes.transient_metrics)(&|| fleet_gauges::record(&summaries)));
+    }
+
+    if !shows_names {
+        text = format!("{HIDDEN_NAMES_COMMENT}\n{}", hide_names(&text));
     }
 
     uncached_response(StatusCode::OK, PROMETHEUS_TEXT, Bytes::from(text))

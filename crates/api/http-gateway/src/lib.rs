@@ -27,6 +27,7 @@ mod fleet_gauges;
 mod fuzz;
 mod gateway;
 mod handshake_failures;
+mod hidden_names;
 pub mod in_runtime;
 pub mod message_json;
 mod metrics;

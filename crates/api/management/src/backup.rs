@@ -4,7 +4,7 @@
 use crate::{call::Call, caller::Caller, condition, download};
 use actix_http::{
     Method, Payload, Request, Response, StatusCode,
-    header::{AUTHORIZATION, CONTENT_DISPOSITION, HeaderValue},
+    header::{CONTENT_DISPOSITION, HeaderValue},
 };
 use actix_web::rt::time::timeout;
 use async_trait::async_trait;
@@ -22,12 +22,12 @@ use rollcall_http_gateway::{
     in_runtime::InRuntime,
     request::{
         authentication::source_address,
+        bearer::has_token,
         body,
         parameters::{BadParameter, Parameters},
     },
     response::{json, uncached_response},
 };
-use sha2::{Digest as _, Sha256};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -47,11 +47,7 @@ const ID_DIGITS: usize = 32;
 /// Returns the caller if the request has `auth.backup_token`. No other code knows that token, so it is valid only on
 /// the routes with the flag `BackupToken`.
 pub(super) fn token_caller(worker: &Worker, request: &Request) -> Option<Result<Caller, Problem>> {
-    let token = worker.backup_token.as_deref()?;
-    let (scheme, given) = request.head().headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-
-    // The time to compare hashes reveals nothing about the token.
-    if !scheme.eq_ignore_ascii_case("bearer") || Sha256::digest(given.trim()) != Sha256::digest(token) {
+    if !has_token(request, worker.backup_token.as_deref()?) {
         return None;
     }
 

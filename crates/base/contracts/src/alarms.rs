@@ -56,7 +56,6 @@ pub enum AlarmKind {
     DiskAlmostFull,
     CertificateExpiring,
     LoginsFailing,
-    MetricsExposed,
     /// The node's settings would bootstrap a second cluster after the loss of its disk.
     SecondClusterRisk,
     MessagesLost,
@@ -70,7 +69,7 @@ pub enum AlarmKind {
 }
 
 impl AlarmKind {
-    pub const ALL: [AlarmKind; 54] = [
+    pub const ALL: [AlarmKind; 53] = [
         AlarmKind::Starting,
         AlarmKind::Joining,
         AlarmKind::Paused,
@@ -116,7 +115,6 @@ impl AlarmKind {
         AlarmKind::DiskAlmostFull,
         AlarmKind::CertificateExpiring,
         AlarmKind::LoginsFailing,
-        AlarmKind::MetricsExposed,
         AlarmKind::SecondClusterRisk,
         AlarmKind::MessagesLost,
         AlarmKind::RetainedFilling,
@@ -176,7 +174,6 @@ impl AlarmKind {
             AlarmKind::DiskAlmostFull => "disk_almost_full",
             AlarmKind::CertificateExpiring => "certificate_expiring",
             AlarmKind::LoginsFailing => "logins_failing",
-            AlarmKind::MetricsExposed => "metrics_exposed",
             AlarmKind::SecondClusterRisk => "second_cluster_risk",
             AlarmKind::MessagesLost => "messages_lost",
             AlarmKind::RetainedFilling => "retained_filling",
@@ -215,7 +212,6 @@ impl AlarmKind {
                 | K::InboxGroupFilling
                 | K::QueueDropping
                 | K::LoginsFailing
-                | K::MetricsExposed
                 | K::SecondClusterRisk
                 | K::SinkLagging
                 | K::SinkFailing

@@ -39,6 +39,10 @@ pub(crate) fn read_files(config: &mut Config, admin_password_file: Option<&Path>
     let file = config.auth.backup_token_file.as_deref();
     fill_from_file(token, file, "auth.backup_token", "auth.backup_token_file")?;
 
+    let token = &mut config.auth.metrics_token;
+    let file = config.auth.metrics_token_file.as_deref();
+    fill_from_file(token, file, "auth.metrics_token", "auth.metrics_token_file")?;
+
     let jwt = &mut config.auth.jwt;
     fill_from_file(&mut jwt.secret, jwt.secret_file.as_deref(), "auth.jwt.secret", "auth.jwt.secret_file")?;
 

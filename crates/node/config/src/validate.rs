@@ -21,7 +21,7 @@ pub const CLUSTER_SECRET_BYTES_MIN: usize = 16;
 /// Each accepted secret can add one attempt to a handshake between nodes.
 const ACCEPTED_SECRETS_MAX: usize = 4;
 const USERNAME_BYTES_MAX: usize = 256;
-const BACKUP_TOKEN_BYTES_MIN: usize = 32;
+const TOKEN_BYTES_MIN: usize = 32;
 /// Each partition is a Raft group on every node that has a replica, so their number is limited.
 const PARTITIONS_MAX: u16 = 1_024;
 const DRAIN_TIMEOUT_S_MAX: u32 = 86_400;
@@ -51,7 +51,7 @@ impl Config {
         findings.check_mesh(self);
         findings.check_secrets(self);
 
-        findings.check_backup_token(self);
+        findings.check_tokens(self);
         findings.check_listeners(self);
         findings.check_proxies(&self.listeners, &self.auth);
         findings.check_exposure(self);
@@ -206,13 +206,22 @@ impl Validator {
         }
     }
 
-    fn check_backup_token(&mut self, config: &Config) {
-        let Some(token) = config.auth.backup_token.as_ref().map(|secret| secret.reveal()) else { return };
-        if token.len() < BACKUP_TOKEN_BYTES_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            self.add_error(format!(
-                "auth.backup_token must have at least {BACKUP_TOKEN_BYTES_MIN} ASCII characters and no spaces; \
-                 generate one with `openssl rand -hex 32`"
-            ));
+    fn check_tokens(&mut self, config: &Config) {
+        let auth = &config.auth;
+        for (key, token) in [("auth.backup_token", &auth.backup_token), ("auth.metrics_token", &auth.metrics_token)] {
+            let Some(token) = token.as_ref().map(|secret| secret.reveal()) else { continue };
+            if token.len() < TOKEN_BYTES_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+                self.add_error(format!(
+                    "{key} must have at least {TOKEN_BYTES_MIN} ASCII characters and no spaces; \
+                     generate one with `openssl rand -hex 32`"
+                ));
+            }
+        }
+
+        if auth.metrics_token.is_some() && auth.metrics_token == auth.backup_token {
+            self.add_error(
+                "auth.metrics_token equals auth.backup_token, so the scraper could download backups; generate another",
+            );
         }
     }
 

@@ -122,6 +122,7 @@ impl Node {
         // Validate the settings now, so that invalid ones stop the node before it becomes a cluster member.
         settings::lease_terms(&config)?;
         let directory = DataDirectory::open(&config.node.data_dir)?;
+        directory.make_private()?;
         let has_shared_credentials = config.cluster.has_credentials();
         generated_secret::load_or_create(&mut config)?;
 
@@ -164,6 +165,7 @@ impl Node {
             readiness: readiness.clone(),
             metrics: with_current_metrics(metrics, files.clone(), readiness.clone()),
             protect_metrics: config.auth.protect_metrics,
+            metrics_token: config.auth.metrics_token.as_ref().map(|token| Arc::from(token.reveal())),
             transient_metrics: metrics_text::render_transient,
             management: rollcall_management::API,
         };

@@ -1,9 +1,11 @@
 //! Authenticates a bearer token: an API token, the session of a single sign-on, or an identity provider's JWT.
 
 use crate::{config::Dependencies, in_runtime::InRuntime};
+use actix_http::{Request, header::AUTHORIZATION};
 use rollcall_cluster as stored;
 use rollcall_contracts::{Account, AccountOrigin, AuthError, Role, SourceAddress};
 use rollcall_resources::sso::{Grant, SignInError};
+use sha2::{Digest as _, Sha256};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::time::timeout;
 
@@ -14,6 +16,17 @@ type AuthResult = Result<Arc<Account>, AuthError>;
 
 fn token(authorization: &[u8]) -> &[u8] {
     authorization.get("Bearer ".len()..).unwrap_or_default().trim_ascii()
+}
+
+/// Returns true if the request has this bearer token from the node's configuration.
+#[must_use]
+pub fn has_token(request: &Request, expected: &str) -> bool {
+    let header = request.head().headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+
+    // The time to compare hashes reveals nothing about the token.
+    header.and_then(|value| value.split_once(' ')).is_some_and(|(scheme, given)| {
+        scheme.eq_ignore_ascii_case("bearer") && Sha256::digest(given.trim()) == Sha256::digest(expected)
+    })
 }
 
 /// Returns the token of an `Authorization` header, if it starts like a JWT.

@@ -37,8 +37,14 @@ pub struct AuthConfig {
     pub password_verifiers: bool,
     /// Whether a user with role `client` can query, watch and call only its own clients over HTTP.
     pub isolate_clients: bool,
-    /// Whether `/metrics` needs role `viewer` or a token with scope `read`, not limited to fleets.
+    /// Whether `/metrics` rejects a request without credentials, instead of hiding names.
     pub protect_metrics: bool,
+    /// A bearer token that can only read `/metrics`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metrics_token: Option<Secret>,
+    /// A file that contains the token. Loading copies its content into `metrics_token`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metrics_token_file: Option<PathBuf>,
     /// Whether to reject a client id for which another user has a connection or a stored session.
     pub bind_account: bool,
     pub bind_client_id: BindClientId,
@@ -76,6 +82,8 @@ impl Default for AuthConfig {
             password_verifiers: true,
             isolate_clients: false,
             protect_metrics: false,
+            metrics_token: None,
+            metrics_token_file: None,
             bind_account: true,
             bind_client_id: BindClientId::Free,
             backup_token: None,

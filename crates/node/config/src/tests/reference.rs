@@ -72,6 +72,8 @@ fn everything_set() -> Config {
 
     config.limits.retained_bytes = Some(1);
     config.limits.inbox_bytes = Some(1);
+    config.auth.metrics_token = Some(Secret::new("x"));
+    config.auth.metrics_token_file = path();
     config.auth.backup_token = Some(Secret::new("x"));
     config.auth.backup_token_file = path();
     config.auth.jwks.ca_file = path();

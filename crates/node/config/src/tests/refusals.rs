@@ -348,6 +348,13 @@ fn a_plain_admin_listener_off_loopback_is_warned_of_unless_it_is_firewalled() {
 }
 
 #[test]
+fn the_metrics_token_must_be_long_and_differ_from_the_backup_token() {
+    let token = "0123456789abcdef0123456789abcdef";
+    only("", &[("ROLLCALL_AUTH__METRICS_TOKEN", "short")], "auth.metrics_token must have at least 32");
+    only("", &[("ROLLCALL_AUTH__METRICS_TOKEN", token), ("ROLLCALL_AUTH__BACKUP_TOKEN", token)], "equals");
+}
+
+#[test]
 fn a_short_or_padded_secret_produces_a_warning() {
     let warnings = |text: &str, secret| load(text, &[("ROLLCALL_CLUSTER__SECRET", secret)]).unwrap().warnings.concat();
     assert!(warnings("", "change-me").starts_with("password verifiers are off"));

@@ -12,7 +12,7 @@ pub fn record_metric(kind: AlarmKind, subject: &str) {
     let name = kind.name();
     let severity = kind.severity();
     let scope = if kind.is_cluster_wide() { "cluster" } else { "node" };
-    let subject = if has_public_subject(kind) { subject.to_owned() } else { String::new() };
+    let subject = if has_exported_subject(kind) { subject.to_owned() } else { String::new() };
 
     if kind.is_incident() {
         describe_gauge!(RECENT, Unit::Count, "1 for ten minutes after a crash, a pause or a lost lease");
@@ -23,8 +23,8 @@ pub fn record_metric(kind: AlarmKind, subject: &str) {
     }
 }
 
-/// Metrics need no credentials by default, so they must not show a subject such as a client id or a path.
-fn has_public_subject(kind: AlarmKind) -> bool {
+/// Metrics omit a subject such as a client id or a path. For a scraper without credentials, the gateway hides more.
+fn has_exported_subject(kind: AlarmKind) -> bool {
     use AlarmKind as K;
 
     matches!(
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn client_ids_and_paths_are_not_exported() {
-        assert!(has_public_subject(AlarmKind::SinkLagging));
-        assert!(!has_public_subject(AlarmKind::QueueFilling) && !has_public_subject(AlarmKind::FileUnusable));
+        assert!(has_exported_subject(AlarmKind::SinkLagging));
+        assert!(!has_exported_subject(AlarmKind::QueueFilling) && !has_exported_subject(AlarmKind::FileUnusable));
     }
 }

@@ -34,7 +34,6 @@ use files::FileChecks;
 use history::{AlarmRecorder, RecorderRole};
 use losses::LossWatch;
 use parking_lot::Mutex;
-use rollcall_cluster::FLEET_KIND;
 use rollcall_config::Config;
 use rollcall_contracts::{
     ActiveAlarm, Alarm, AlarmKind, AlarmRecord, Alarms, ClusterAlarms, DeviceIdentities as _, LeaseGate as _,
@@ -45,7 +44,6 @@ use rollcall_mesh::Mesh;
 use rollcall_proto::Kind;
 use rollcall_quota::identity_shortage;
 use rollcall_reload::Reloader;
-use rollcall_resources::{ResourceKind as _, sso::SsoProviderKind};
 use rollcall_serving::{Incident, Member};
 use rollcall_storage::RunningFile;
 use rollcall_types::NodeId;
@@ -89,7 +87,6 @@ pub struct AlarmMonitor {
     node_name: String,
     backup_age_max_s: u64,
     seeds: Arc<SeedCheck>,
-    protect_metrics: bool,
     tolerance: ToleranceWatch,
     /// The latest results of the slow checks.
     sampled: Mutex<Sampled>,
@@ -122,7 +119,6 @@ impl AlarmMonitor {
             node_name: config.node.name.clone(),
             backup_age_max_s: config.telemetry.backup_age_max_s.into(),
             board: Mutex::new(AlarmBoard::new(config.node.name.clone())),
-            protect_metrics: config.auth.protect_metrics,
             tolerance: ToleranceWatch::default(),
             seeds,
             sampled: Mutex::default(),
@@ -311,7 +307,6 @@ impl AlarmMonitor {
         let mut alarms = self.readiness.alarms();
         alarms.extend(self.down_members());
         alarms.extend(self.group_unavailable());
-        alarms.extend(self.exposed_metrics());
         alarms.extend(self.old_backup());
         alarms.extend(self.seeds.alarm());
         alarms.extend(self.member.broker.overload.alarms());
@@ -326,21 +321,6 @@ impl AlarmMonitor {
     /// Returns the alarm about groups without a majority, if it is active.
     pub fn group_unavailable(&self) -> Option<Alarm> {
         self.tolerance.alarm()
-    }
-
-    fn exposed_metrics(&self) -> Option<Alarm> {
-        const MESSAGE: &str = "a credential is limited to fleets, but /metrics shows all fleets without credentials; \
-                               give the scraper a token with scope read, and set auth.protect_metrics";
-
-        let state = &self.member.replication.groups().cluster().replica().read().state;
-
-        // A CI job's token is never stored, so only the provider's rules show its limit.
-        let providers =
-            state.resources().of_kind(SsoProviderKind::PATH).into_iter().flat_map(|set| set.by_name().values());
-        let has_limited_rule = providers.flat_map(|one| &one.content.uses).any(|key| key.kind == FLEET_KIND);
-        let is_exposed = !self.protect_metrics
-            && (has_limited_rule || state.access().tokens().values().any(|token| token.restriction.fleets.is_some()));
-        is_exposed.then(|| Alarm::new(AlarmKind::MetricsExposed, MESSAGE))
     }
 
     fn old_backup(&self) -> Option<Alarm> {

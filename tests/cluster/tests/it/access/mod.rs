@@ -18,6 +18,7 @@ mod open_files;
 mod password_verifiers;
 mod policies;
 mod postgres_logins;
+mod privacy;
 pub(crate) mod quota;
 pub(crate) mod quota_grants;
 pub(crate) mod quota_messages;

@@ -248,6 +248,7 @@ pub(crate) fn probes(world: &Arc<World>) -> Probes {
         readiness: Arc::new(Fake(Arc::clone(world))),
         metrics: Arc::new(|| RECORDER.render()),
         protect_metrics: false,
+        metrics_token: None,
         transient_metrics: |record| {
             let recorder = PrometheusBuilder::new().build_recorder();
             metrics::with_local_recorder(&recorder, record);

@@ -303,7 +303,7 @@ fn retiring_outlasts_an_election_and_names_the_skipped_ids() {
 #[test]
 fn gauges_vanish_without_a_quorum_and_with_their_fleet() {
     let (running, mut admin) = with_trucks();
-    let mut scrape = || admin.ask("GET", "/metrics", "").body;
+    let mut scrape = || admin.ask("GET", "/metrics", GOOD).body;
     let text = scrape();
     assert!(text.contains("rollcall_fleet_devices{fleet=\"trucks\",state=\"offline\"} 3\n"), "{text}");
     assert!(text.contains("rollcall_fleet_alerts{fleet=\"trucks\",rule=\"down\",muted=\"false\"} 2\n"), "{text}");

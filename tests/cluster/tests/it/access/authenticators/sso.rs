@@ -127,24 +127,6 @@ fn a_sign_in_works_on_every_node_until_its_rule_is_withdrawn() {
         assert_eq!(statuses(token, "nodes"), [status; 3]);
     }
     assert!(rejection(token).contains("rollcall login"));
-    a_rule_with_fleets_raises_the_metrics_alarm(&cluster, &issuer);
-}
-
-fn a_rule_with_fleets_raises_the_metrics_alarm(cluster: &Cluster, issuer: &str) {
-    let alarms = || call(cluster, (0, ADMIN), "GET", "alarms", &Value::Null).text();
-    assert!(!alarms().contains("metrics_exposed"));
-
-    let rule = json!({"claims": {"groups": "ops"}, "role": "viewer", "fleets": ["trucks"]});
-    let provider = json!({"issuer": issuer, "client_id": "console", "rules": [rule]});
-    for (path, body) in [("fleets/trucks", json!({"client_ids": ["truck-*"]})), ("sso-providers/staff", provider)] {
-        let response = call(cluster, (0, ADMIN), "PUT", path, &body);
-        assert!(response.status < 300, "{path}: {}", response.text());
-    }
-
-    deadline::until("the alarm is raised", SOON, || {
-        let listed = alarms();
-        if listed.contains("metrics_exposed") { Ok(()) } else { Err(listed) }
-    });
 }
 
 #[test]

@@ -16,13 +16,6 @@ fn issue_token(cluster: &Cluster) -> Value {
     })
 }
 
-fn await_metrics_alarm(cluster: &Cluster, is_active: bool) {
-    deadline::until("the alarm follows the token", TIMEOUT, || {
-        let alarms = super::get(cluster, 0, "alarms").to_string();
-        if alarms.contains("metrics_exposed") == is_active { Ok(()) } else { Err(alarms) }
-    });
-}
-
 fn assert_next_event(stream: &mut EventStream, text: &str) {
     let event = deadline::until("an event arrives", TIMEOUT, || {
         let event = stream.next_event().unwrap();
@@ -67,8 +60,6 @@ fn a_token_sees_only_its_fleets_and_follows_their_changes() {
     }
 
     let issued = issue_token(&cluster);
-    await_metrics_alarm(&cluster, true);
-
     let token = issued["token"].as_str().unwrap();
     let bearer = format!("Bearer {token}");
     let get = |node: usize, target: &str| {
@@ -82,6 +73,11 @@ fn a_token_sees_only_its_fleets_and_follows_their_changes() {
 
         serde_json::from_slice::<Value>(&response.body).unwrap()
     };
+
+    for node in &cluster.nodes {
+        let metrics = http::request(node.addresses.admin, "GET", "/metrics", &[("Authorization", &bearer)]).unwrap();
+        assert!(!metrics.text().contains("fleet=\"secret\""));
+    }
 
     for node in 0..3 {
         let status = |id: &str| get(node, &http::status_target(id));
@@ -131,6 +127,5 @@ fn a_token_sees_only_its_fleets_and_follows_their_changes() {
     delete(&cluster, &format!("tokens/{}", issued["id"].as_str().unwrap()));
     let _third = cluster.connect(1, "bus-2");
     assert_next_event(&mut stream, "not_authorized");
-    await_metrics_alarm(&cluster, false);
     a_recreated_fleet_inherits_no_alert_events(&cluster, &start);
 }
