@@ -32,11 +32,19 @@ pub struct Certificates {
     config: Arc<ServerConfig>,
     config_without_client_auth: Arc<ServerConfig>,
     provider: Arc<CryptoProvider>,
-    registered: Arc<Mutex<Vec<CertificateDer<'static>>>>,
+    registered: Arc<Mutex<RegisteredAuthorities>>,
     loaded: Arc<ArcSwap<LoadedCertificates>>,
     identity_files: Vec<Arc<Watched<IdentityFiles>>>,
     authority_files: Vec<Arc<Watched<AuthorityFile>>>,
     withdrawals: Arc<Withdrawals>,
+}
+
+/// The CA certificates (DER) that are registered in the cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct RegisteredAuthorities {
+    pub active: Vec<Vec<u8>>,
+    /// These admit no client, but their revocation lists apply.
+    pub inactive: Vec<Vec<u8>>,
 }
 
 /// A client that passed the certificate check after its TLS handshake.
@@ -71,7 +79,8 @@ impl Certificates {
 
     fn load_entries(files: Vec<CertificateFiles>) -> Result<Self, String> {
         let provider = crate::crypto_provider();
-        let loaded = Arc::new(ArcSwap::from_pointee(LoadedCertificates::from_entries(Vec::new(), &[], &provider)?));
+        let none = RegisteredAuthorities::default();
+        let loaded = Arc::new(ArcSwap::from_pointee(LoadedCertificates::build(&[], &none, &provider)?));
 
         let builder = || {
             let builder = ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
@@ -97,7 +106,7 @@ impl Certificates {
         for (index, files) in files.into_iter().enumerate() {
             entries.push(certificates.load_entry(index, &files)?);
         }
-        certificates.loaded.store(Arc::new(LoadedCertificates::build(&entries, &[], &certificates.provider)?));
+        certificates.loaded.store(Arc::new(LoadedCertificates::build(&entries, &none, &certificates.provider)?));
         Ok(certificates)
     }
 
@@ -159,16 +168,13 @@ impl Certificates {
         self.authority_files.iter().for_each(|file| reloader.watch(file));
     }
 
-    /// Replaces the CA certificates (DER) that are registered at runtime. Invalid ones are logged and skipped.
-    pub fn set_registered_authorities(&self, authorities: Vec<Vec<u8>>) {
-        let usable = |der: Vec<u8>| {
-            let authority = CertificateDer::from(der);
-            let usable = verifier(std::slice::from_ref(&authority), &self.provider);
-            usable.inspect_err(|error| tracing::error!(%error, "skipped an invalid registered CA certificate")).ok()?;
-            Some(authority)
-        };
+    /// Replaces the CA certificates that are registered at runtime. Invalid ones are logged and skipped.
+    pub fn set_registered_authorities(&self, mut usable: RegisteredAuthorities) {
+        usable.active.retain(|der| {
+            let built = verifier(&[CertificateDer::from(der.clone())], &self.provider);
+            built.inspect_err(|error| tracing::error!(%error, "skipped an invalid registered CA certificate")).is_ok()
+        });
 
-        let usable: Vec<_> = authorities.into_iter().filter_map(usable).collect();
         let mut registered = self.registered.lock();
         if *registered == usable {
             return;
@@ -268,20 +274,29 @@ impl fmt::Debug for Certificates {
 impl LoadedCertificates {
     fn build(
         entries: &[CertificateEntry],
-        registered: &[CertificateDer<'static>],
+        registered: &RegisteredAuthorities,
         provider: &Arc<CryptoProvider>,
     ) -> Result<LoadedCertificates, String> {
-        let entries = entries.iter().map(|entry| entry.with_registered(registered, provider));
-        LoadedCertificates::from_entries(entries.collect::<Result<_, _>>()?, registered, provider)
+        let active: Vec<_> = registered.active.iter().cloned().map(CertificateDer::from).collect();
+        let entries = entries.iter().map(|entry| entry.with_registered(&active, provider));
+
+        LoadedCertificates::from_entries(entries.collect::<Result<_, _>>()?, &active, &registered.inactive, provider)
     }
 
     fn from_entries(
         entries: Vec<CertificateEntry>,
         registered: &[CertificateDer<'static>],
+        inactive: &[Vec<u8>],
         provider: &Arc<CryptoProvider>,
     ) -> Result<LoadedCertificates, String> {
         let mut authorities: Vec<_> = entries.iter().flat_map(|entry| entry.authorities.clone()).collect();
-        let issuers: Vec<_> = authorities.iter().chain(registered).filter_map(|der| KnownIssuer::parse(der)).collect();
+        let mut issuers: Vec<_> =
+            authorities.iter().chain(registered).filter_map(|der| KnownIssuer::parse(der)).collect();
+
+        // A revoked certificate that was reissued with the same key must not revoke its replacement.
+        let mut inactive: Vec<_> = inactive.iter().filter_map(|der| KnownIssuer::parse(der)).collect();
+        inactive.retain(|one| issuers.iter().all(|trusted| trusted.id != one.id));
+        issuers.extend(inactive);
         let list_scopes = ListScopes::new(&issuers);
 
         if entries.iter().any(|entry| entry.client_auth.as_ref().is_some_and(|demand| demand.trusts_registered)) {

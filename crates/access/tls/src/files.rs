@@ -2,9 +2,9 @@
 //! hold back the others.
 
 use crate::{
-    authorities::verifier,
+    authorities::{check_authority, verifier},
     metrics::record_reload,
-    renewal::{check_client_authorities, check_renewal},
+    renewal::check_renewal,
 };
 use rollcall_reload::{FileReader, Purpose, Source, check_certificate};
 use rollcall_text_files::Pem;
@@ -99,17 +99,11 @@ impl Source for AuthorityFile {
 
     fn load(&self, reader: &mut FileReader) -> Result<Self::Value, String> {
         let authorities = read_certificates(reader, &self.path)?;
-        verifier(&authorities, &self.provider).map_err(|problem| format!("{}: {problem}", self.path.display()))?;
+        let in_file = |problem: String| format!("{}: {problem}", self.path.display());
+
+        verifier(&authorities, &self.provider).map_err(in_file)?;
+        authorities.iter().try_for_each(|authority| check_authority(authority)).map_err(in_file)?;
         Ok(authorities)
-    }
-
-    fn check(&self, value: &Self::Value, replaced: Option<&Self::Value>) -> Result<(), String> {
-        // Certificates without the CA flag can work as authorities, so they are rejected only as a replacement for CAs.
-        if replaced.is_none_or(|replaced| check_client_authorities(replaced).is_err()) {
-            return Ok(());
-        }
-
-        check_client_authorities(value).map_err(|problem| format!("{}: {problem}", self.path.display()))
     }
 
     fn certificates(&self, value: &Self::Value) -> Vec<Vec<u8>> {

@@ -27,7 +27,8 @@ mod verifier;
 mod version_1;
 mod withdrawals;
 
-pub use certificates::{AdmittedClient, Certificates, ClientRefused};
+pub use authorities::check_authority;
+pub use certificates::{AdmittedClient, Certificates, ClientRefused, RegisteredAuthorities};
 pub use client::{
     UploadedCertificate, certificate_from_proxy, is_signed_by, parse_der_certificate, parse_uploaded_certificate,
 };

@@ -3,16 +3,21 @@
 //! A stored list names only the key that signed it. Each node derives the rest from the CAs that it trusts.
 
 use crate::{
-    client::parse_der_certificate,
-    issuers::{KnownIssuer, families_of_authority},
+    client::{distinguished_name, parse_der_certificate},
+    issuers::{KnownIssuer, chain_of_authority, families_of_authority},
     names::prepare,
 };
 use rollcall_cluster::{IssuedSerial, IssuerId, RevocationList};
 use std::collections::BTreeMap;
+use x509_parser::parse_x509_certificate;
 
-/// The families of each known CA key. See [`KnownIssuer::family`].
 #[derive(Debug, Default)]
-pub(crate) struct ListScopes(BTreeMap<IssuerId, Vec<IssuerId>>);
+pub(crate) struct ListScopes {
+    /// The families of each known CA key. See [`KnownIssuer::family`].
+    families: BTreeMap<IssuerId, Vec<IssuerId>>,
+    /// The chain of each known CA key. A connection's own chain lacks a CA that was registered after its handshake.
+    chains: BTreeMap<IssuerId, Vec<IssuedSerial>>,
+}
 
 impl ListScopes {
     pub(crate) fn new(authorities: &[KnownIssuer]) -> Self {
@@ -20,17 +25,24 @@ impl ListScopes {
         let mut scopes = ListScopes::default();
 
         for authority in authorities {
-            scopes.0.entry(authority.id).or_default().extend(families_of_authority(authority, &known));
+            scopes.families.entry(authority.id).or_default().extend(families_of_authority(authority, &known));
+            scopes.chains.entry(authority.id).or_default().extend(chain_of_authority(authority, &known));
         }
 
         scopes
     }
 
     pub(crate) fn families(&self, issuer: &IssuerId) -> &[IssuerId] {
-        self.0.get(issuer).map(Vec::as_slice).unwrap_or_default()
+        self.families.get(issuer).map(Vec::as_slice).unwrap_or_default()
     }
 
     pub(crate) fn revokes(&self, list: &RevocationList, chain: &[IssuedSerial]) -> bool {
+        let mut above = chain.iter().filter_map(|link| self.chains.get(&link.issuer));
+
+        self.revokes_link(list, chain) || above.any(|chain| self.revokes_link(list, chain))
+    }
+
+    fn revokes_link(&self, list: &RevocationList, chain: &[IssuedSerial]) -> bool {
         let families = self.families(&list.issuer);
         let mut related = chain.iter().filter(|link| families.contains(&link.issuer));
 
@@ -47,9 +59,17 @@ pub struct ListReach {
     pub families: Vec<IssuerId>,
     /// The trusted CAs with the name of the list's issuer, to whose certificates it does not apply.
     pub missed: Vec<IssuerId>,
+    /// True if a trusted CA names the list's issuer as its own. Its devices need not send the signer's certificate.
+    pub has_authority_below: bool,
 }
 
 impl ListReach {
+    /// Returns true if the list misses devices only because its signer is unknown.
+    #[must_use]
+    pub fn needs_signer(&self) -> bool {
+        !self.is_signer_trusted && (self.has_authority_below || !self.missed.is_empty())
+    }
+
     /// `trusted` has the CA certificates in DER.
     #[must_use]
     pub fn new(list: &RevocationList, trusted: &[Vec<u8>]) -> Self {
@@ -77,7 +97,11 @@ impl ListReach {
         let own_family = signer.map(|signer| signer.family(signer));
         families.retain(|family| Some(*family) != own_family);
 
-        ListReach { is_signer_trusted: signer.is_some(), families, missed }
+        let has_authority_below = trusted.iter().any(|one| {
+            parse_x509_certificate(&one.der).is_ok_and(|(_, own)| prepare(&distinguished_name(own.issuer())) == name)
+        });
+
+        ListReach { is_signer_trusted: signer.is_some(), families, missed, has_authority_below }
     }
 }
 
@@ -200,8 +224,34 @@ mod tests {
         let old = Authority::new("devices", Some(&root));
         let new = Authority::new("Devices", Some(&root));
 
-        let expected = ListReach { is_signer_trusted: false, families: Vec::new(), missed: vec![old.list().issuer] };
+        let expected = ListReach {
+            is_signer_trusted: false,
+            families: Vec::new(),
+            missed: vec![old.list().issuer],
+            has_authority_below: false,
+        };
         assert_eq!(reach(&new.list(), &[&root, &old]), expected);
+    }
+
+    #[test]
+    fn a_list_of_a_root_applies_to_a_connection_from_before_the_root_was_known() {
+        let root = Authority::new("Root", None);
+        let issuing = Authority::new("Devices", Some(&root));
+        let chain = issuing.device(LISTED, &[&issuing]);
+        let list = RevocationList { serials: SerialSet::new(vec![fixed_serial(&[1])]), ..root.list() };
+
+        assert!(!ListScopes::new(&known(&[&issuing])).revokes(&list, &chain));
+        assert!(ListScopes::new(&known(&[&issuing, &root])).revokes(&list, &chain));
+    }
+
+    #[test]
+    fn a_list_of_an_untrusted_signer_reports_a_trusted_ca_below_it() {
+        let root = Authority::new("Root", None);
+        let signer = Authority::new("Devices", Some(&root));
+        let below = Authority::new("Plant", Some(&signer));
+
+        assert!(!reach(&signer.list(), &[&root]).has_authority_below);
+        assert!(reach(&signer.list(), &[&root, &below]).has_authority_below);
     }
 
     #[test]

@@ -54,15 +54,6 @@ fn is_self_issued(der: &[u8]) -> bool {
     parse_x509_certificate(der).is_ok_and(|(_, parsed)| parsed.subject().as_raw() == parsed.issuer().as_raw())
 }
 
-/// Fails if a file of client CAs has only certificates that another CA has issued to a device or a server.
-pub(crate) fn check_client_authorities(authorities: &Chain<'_>) -> Result<(), String> {
-    let is_leaf = |der: &CertificateDer<'_>| {
-        !is_self_issued(der) && parse_x509_certificate(der).is_ok_and(|(_, parsed)| !parsed.is_ca())
-    };
-
-    if authorities.iter().all(is_leaf) { Err("the file has no certificate of a CA".to_owned()) } else { Ok(()) }
-}
-
 fn covers(chain: &Chain<'_>, name: &str) -> bool {
     let Some(Ok(leaf)) = chain.first().map(EndEntityCert::try_from) else { return false };
 
@@ -174,9 +165,6 @@ mod tests {
 
         assert!(check("other.example", "mqtt.example").unwrap_err().contains("none of the previous names"));
         assert_eq!([check("mqtt.example.org", "*.example.org"), check("10.0.0.1", "10.0.0.1")], [Ok(()), Ok(())]);
-
-        assert!(check_client_authorities(&[leaf("meter", &root, &[])]).is_err());
-        assert_eq!(check_client_authorities(&[authority("issuer", Some(&root)).der().clone()]), Ok(()));
     }
 
     #[test]

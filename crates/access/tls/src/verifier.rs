@@ -25,7 +25,7 @@ pub(crate) struct LoadedCertificates {
     pub(crate) combined_verifier: Option<Arc<Authorities>>,
     /// The fingerprint and a separate verifier for each registered CA.
     pub(crate) registered: Vec<([u8; FINGERPRINT_BYTES], Arc<Authorities>)>,
-    /// The client CAs of all files, and the registered ones.
+    /// The client CAs of all files, and the registered ones, even if inactive.
     pub(crate) issuers: Vec<KnownIssuer>,
     pub(crate) list_scopes: ListScopes,
 }

@@ -4,7 +4,8 @@
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rollcall_reload::Reloader;
 use rollcall_tls::{
-    AdmittedClient, CertificateFiles, Certificates, ClientRefused, LoadError, is_signed_by, parse_uploaded_certificate,
+    AdmittedClient, CertificateFiles, Certificates, ClientRefused, LoadError, RegisteredAuthorities, is_signed_by,
+    parse_uploaded_certificate,
 };
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, ServerConnection, SignatureScheme,
@@ -351,8 +352,10 @@ fn authorities_can_be_added_and_removed_and_client_certificates_can_be_optional(
     assert_eq!(shown("lax", None), Ok(None));
     assert_eq!(shown("lax", Some(identity(&filed, "device-1"))), Ok(Some(None)));
 
-    certificates
-        .set_registered_authorities(vec![parse_uploaded_certificate(&works.pem()).unwrap().der, b"nonsense".to_vec()]);
+    certificates.set_registered_authorities(RegisteredAuthorities {
+        active: vec![parse_uploaded_certificate(&works.pem()).unwrap().der, b"nonsense".to_vec()],
+        inactive: Vec::new(),
+    });
 
     for name in ["strict", "lax"] {
         assert_eq!(shown(name, Some(identity(&works, "device-1"))), Ok(Some(Some(works_id))), "{name}");
@@ -362,7 +365,10 @@ fn authorities_can_be_added_and_removed_and_client_certificates_can_be_optional(
     assert_eq!(shown("strict", Some(identity(&filed, "device-1"))), Err(()), "that counts for the other name");
     assert_eq!((shown("lax", None), shown("strict", None)), (Ok(None), Err(())));
 
-    certificates.set_registered_authorities(Vec::new());
+    certificates.set_registered_authorities(RegisteredAuthorities {
+        active: Vec::new(),
+        inactive: vec![parse_uploaded_certificate(&works.pem()).unwrap().der],
+    });
     assert_eq!(shown("strict", Some(identity(&works, "device-1"))), Err(()));
     assert_eq!(shown("lax", Some(identity(&filed, "device-1"))), Ok(Some(None)));
 }

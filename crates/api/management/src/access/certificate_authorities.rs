@@ -1,19 +1,35 @@
 //! Endpoints for the certificate authorities that sign device certificates.
 
-use crate::{call::Call, condition, json_body::body};
+use crate::{
+    call::Call,
+    condition,
+    json_body::{body, with_cause},
+};
 use actix_http::{Request, Response, StatusCode};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use rollcall_api_model as api;
-use rollcall_cluster::{Authority, ManagedChange};
+use rollcall_cluster::{Authority, ClusterState, ManagedChange};
 use rollcall_contracts::certificate_id;
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use rollcall_tls::{is_signed_by, parse_uploaded_certificate};
+use rollcall_tls::{
+    ListReach, check_authority, is_authority_listed, is_signed_by, issuer_id, parse_uploaded_certificate,
+};
 
 const BODY_ERROR: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"verification_certificate\":\"…\",\"state\":\"ACTIVE|INACTIVE\"}; only certificate is required; state defaults to ACTIVE";
 const VERIFICATION_ERROR: &str = "the verification certificate must be signed by this authority, and its common name must be the cluster id \
  from GET /api/v1/cluster";
 const STATE_BODY_ERROR: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE\"}";
+const LISTED: Problem = Problem::new(
+    StatusCode::CONFLICT,
+    "certificate_revoked",
+    "a stored revocation list revokes this CA, so none of its devices could log in; use its replacement",
+);
+const SIGNS_LIST: Problem = Problem::new(
+    StatusCode::CONFLICT,
+    "authority_in_use",
+    "without this CA, its revocation list would miss devices; deactivate the CA instead, or remove the list first",
+);
 
 fn view(id: &str, authority: &Authority) -> api::CertificateAuthority {
     api::CertificateAuthority {
@@ -90,6 +106,11 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
         ));
     }
 
+    check_authority(&read.der).map_err(|cause| with_cause(request, wrong("the CA was not registered"), &cause))?;
+    if matches!(given.state, api::AuthorityState::Active) {
+        reject_if_listed(call, &read.der)?;
+    }
+
     if let Some(proof) = &given.verification_certificate {
         let cluster = call.read_state(|state| state.settings().map(|facts| facts.cluster_id.clone()))?;
         let proof = parse_uploaded_certificate(proof).filter(|proof| is_signed_by(&proof.der, &read.der));
@@ -116,6 +137,10 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
     object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &id)
 }
 
+fn reject_if_listed(call: &Call<'_>, der: &[u8]) -> Result<(), Problem> {
+    if call.read_state(|state| is_authority_listed(state, der))? { Err(LISTED) } else { Ok(()) }
+}
+
 /// Sets the state of a certificate authority. Deactivating it closes the connections that depend on it.
 #[utoipa::path(
     put,
@@ -128,6 +153,10 @@ pub(crate) async fn set_state(call: &Call<'_>, request: &mut Request, id: String
     let only_if = condition::from_request(request)?;
     let given: api::GivenAuthorityState = body(request, STATE_BODY_ERROR).await?;
     let active = matches!(given.state, api::AuthorityState::Active);
+    if active && let Some(stored) = call.read_state(|state| state.access().authorities().get(&id).cloned())? {
+        reject_if_listed(call, &stored.der)?;
+    }
+
     call.submit_change(only_if, ManagedChange::SetAuthorityActive { id: id.clone(), active }).await?;
     object_response(call, request, StatusCode::OK, &id)
 }
@@ -141,6 +170,24 @@ pub(crate) async fn set_state(call: &Call<'_>, request: &mut Request, id: String
 )]
 pub(crate) async fn delete(call: &Call<'_>, request: &mut Request, id: String) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
+
+    let in_files = call.deps.access.listener_trust().authorities;
+    if call.read_state(|state| is_needed_by_list(state, &id, &in_files))? {
+        return Err(SIGNS_LIST);
+    }
+
     call.submit_change(only_if, ManagedChange::DeleteAuthority { id }).await?;
     Ok(condition::no_content())
+}
+
+/// Returns true if a list of this CA would miss devices without it.
+fn is_needed_by_list(state: &ClusterState, id: &str, in_files: &[Vec<u8>]) -> bool {
+    let authorities = state.access().authorities();
+    let issuer = authorities.get(id).and_then(|authority| issuer_id(&authority.der));
+
+    let others = authorities.iter().filter(|(other, _)| *other != id).map(|(_, other)| other.der.clone());
+    let remaining: Vec<Vec<u8>> = others.chain(in_files.iter().cloned()).collect();
+
+    let mut lists = state.revocation_lists().iter().filter(|list| Some(list.issuer) == issuer);
+    lists.any(|list| list.serials.count() > 0 && ListReach::new(list, &remaining).needs_signer())
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rollcall_api_model as api;
 use rollcall_cluster::{Condition, ManagedChange, RevocationList, RevocationListUpdate};
 use rollcall_http_gateway::{error_response::Problem, request::body, response::json};
-use rollcall_tls::verify_revocation_list;
+use rollcall_tls::{ListReach, verify_revocation_list};
 
 const TOO_LARGE: Problem =
     Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", "the revocation list is larger than 16 MiB");
@@ -69,8 +69,8 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
         authorities.extend(state.access().authorities().values().map(|authority| authority.der.clone()));
     })?;
 
-    let verified = call.deps.runtime.spawn_blocking(move || verify_revocation_list(&file, &authorities)).await;
-    let list = verified.map_err(|_| INVALID)?.map_err(|error| with_cause(request, INVALID, &error.to_string()))?;
+    let verified = call.deps.runtime.spawn_blocking(move || verify(&file, &authorities)).await;
+    let list = verified.map_err(|_| INVALID)?.map_err(|cause| with_cause(request, INVALID, &cause))?;
     let early_s = list.this_update_s.saturating_sub(call.deps.access.wall_time().unix_ms() / 1000);
     if early_s > CLOCK_SKEW_S {
         let cause = format!("the list is dated {early_s} s in the future; check the clocks of the CA and the node");
@@ -87,6 +87,21 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     }
 
     Ok(json(if stored.is_some() { StatusCode::OK } else { StatusCode::CREATED }, &view(call, &list)))
+}
+
+/// Also rejects a list that would miss devices of its CA, because they do not send the certificate of its signer.
+fn verify(file: &[u8], authorities: &[Vec<u8>]) -> Result<RevocationList, String> {
+    let list = verify_revocation_list(file, authorities).map_err(|error| error.to_string())?;
+
+    if ListReach::new(&list, authorities).needs_signer() {
+        return Err(format!(
+            "it would miss devices that do not send its signer's certificate; first register the CA {:?}, as INACTIVE \
+             if it should admit no device",
+            list.issuer_name
+        ));
+    }
+
+    Ok(list)
 }
 
 async fn submit(call: &Call<'_>, update: RevocationListUpdate) -> Result<(), Problem> {

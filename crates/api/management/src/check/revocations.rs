@@ -13,7 +13,7 @@ const BEHIND_PROXY: &str = "listeners.proxy_certificate_name is set, and a proxy
     applies to those clients only by the names of registered certificates; load it into the proxy too";
 const OTHER_KEY: &str = "a trusted CA has the same name and another key, and the list does not apply to its \
     certificates; import that key's own list, or trust both keys and the CA that issued them";
-const UNTRUSTED_SIGNER: &str = "the list's signer is neither an active registered CA nor in a client_ca_file, so the \
+const UNTRUSTED_SIGNER: &str = "the list's signer is neither registered nor in a client_ca_file, so the \
     list applies only to clients that send the signer's certificate; register it to cover the CA's earlier keys too";
 
 pub(super) async fn of(live: &Live, changes: &ChangeSet) -> Vec<ChangeFinding> {
@@ -47,8 +47,7 @@ pub(super) async fn of(live: &Live, changes: &ChangeSet) -> Vec<ChangeFinding> {
 async fn reach(live: &Live, list: &RevocationList) -> Option<ListReach> {
     let mut trusted = live.deps.access.listener_trust().authorities;
     live.deps.access.inspect_state(&mut |state| {
-        let active = state.access().authorities().values().filter(|authority| authority.active);
-        trusted.extend(active.map(|authority| authority.der.clone()));
+        trusted.extend(state.access().authorities().values().map(|authority| authority.der.clone()));
     });
 
     let list = list.clone();

@@ -231,7 +231,7 @@ pub async fn watch_access_changes(
         let revision = accounts.version();
         if *accounts.enforced.borrow() != Some(revision) {
             if let Some(certificates) = &certificates {
-                certificates.set_registered_authorities(devices::active_authorities(&replication));
+                certificates.set_registered_authorities(devices::registered_authorities(&replication));
             }
             broker.access.recheck_all().await;
             accounts.enforced.send_replace(Some(revision));

@@ -10,7 +10,7 @@ use rollcall_contracts::{
     FINGERPRINT_BYTES, certificate_id,
 };
 use rollcall_raft::Replication;
-use rollcall_tls::Certificates;
+use rollcall_tls::{Certificates, RegisteredAuthorities};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::timeout};
 
@@ -66,11 +66,16 @@ impl ReplicatedDevices {
     }
 }
 
-/// Returns the DER certificates of the active CAs.
-pub(crate) fn active_authorities(replication: &Replication) -> Vec<Vec<u8>> {
+pub(crate) fn registered_authorities(replication: &Replication) -> RegisteredAuthorities {
     let applied = replication.groups().cluster().replica().read();
-    let all = applied.state.access().authorities().values();
-    all.filter(|authority| authority.active).map(|authority| authority.der.clone()).collect()
+    let mut registered = RegisteredAuthorities::default();
+
+    for authority in applied.state.access().authorities().values() {
+        let list = if authority.active { &mut registered.active } else { &mut registered.inactive };
+        list.push(authority.der.clone());
+    }
+
+    registered
 }
 
 #[async_trait]

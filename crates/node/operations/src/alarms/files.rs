@@ -1,6 +1,6 @@
 //! Checks the free disk space, the reloaded files, and the expiry of certificates and revocation lists. It may block.
 
-use crate::access::devices::active_authorities;
+use crate::access::devices::registered_authorities;
 use rollcall_config::Config;
 use rollcall_contracts::{Alarm, AlarmKind, certificate_id};
 use rollcall_raft::Replication;
@@ -40,7 +40,7 @@ impl FileChecks {
         let mut alarms: Vec<_> = problems.into_values().collect();
 
         let mut places = BTreeMap::new();
-        for der in active_authorities(&self.replication) {
+        for der in registered_authorities(&self.replication).active {
             places.insert(der, "the registered certificate authorities");
         }
         for file in files {

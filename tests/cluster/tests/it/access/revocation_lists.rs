@@ -2,7 +2,7 @@
 
 use super::tls_devices::{EC_KEY, FOR_LOCALHOST, Files, SIGNED, await_refusal, free_address, run, serial, write_list};
 use super::{NOT_AUTHORIZED, SOON, audit::assert_audited, postgres_logins::one_node};
-use crate::common::{assert_closed, call};
+use crate::common::{assert_closed, call, json_of};
 use rollcall_test_cluster::config::{ADMIN, USER};
 use rollcall_test_cluster::mqtt::{Connection, Refused, Version, client_config, user_connect};
 use rollcall_test_cluster::{Cluster, Options, deadline, http, tools};
@@ -186,8 +186,12 @@ fn revoke_beside_passwords_and_back_up(files: &Files) {
         assert_eq!(response.status, 201, "{}", response.text());
         response.header("rollcall-findings").is_some_and(|findings| findings.contains("certificate_listed"))
     };
-    let authorities = ["ca.pem", "closed.pem", "factory.pem"];
-    assert_eq!(authorities.map(|file| register("certificate-authorities", file)), [false, true, false]);
+    assert_eq!(["ca.pem", "factory.pem"].map(|file| register("certificate-authorities", file)), [false, false]);
+
+    let listed = json!({"certificate": files.read("closed.pem")});
+    let rejected = call(&cluster, (0, ADMIN), "POST", "certificate-authorities", &listed);
+    assert!(rejected.status == 409 && rejected.text().contains("revokes this CA"), "{}", rejected.text());
+
     assert_eq!(["lost.pem", "kept.pem"].map(|file| register("certificates", file)), [true, false]);
 }
 
@@ -298,4 +302,58 @@ fn a_list_of_a_new_key_and_the_withdrawal_of_a_ca_close_open_connections() {
 
     fs::copy(files.path("foreign.pem"), files.path("ca.pem")).unwrap();
     assert_closed(&mut direct, NOT_AUTHORIZED, RELOAD_TIMEOUT);
+}
+
+#[test]
+fn a_list_of_an_inactive_root_revokes_the_trusted_ca_below_it() {
+    if !tools::available("revocation lists", "openssl", tools::program("openssl")) {
+        return;
+    }
+
+    // The listener trusts only `plant`, which is two levels below the root.
+    let files = Files::new();
+    files.issue("region", &format!("{EC_KEY} {SIGNED} -addext basicConstraints=CA:true")).unwrap();
+    issue_device_ca(&files, "plant", &format!("-CA region.pem -CAkey region.pem.key -set_serial 0x{}", serial(5)));
+    write_list(&files, "region.crl", "region", 2021, 5..6);
+
+    let address = free_address();
+    let more =
+        format!("[auth]\nauthenticators = ['x509']\n{}", files.tls_table("server").replace("ca.pem", "plant.pem"));
+    let cluster = Cluster::start(Options { listeners: format!("mqtts = '{address}'\n"), ..one_node(more) });
+    let log_in = |name: &str| files.log_in(address, name, Some(&files.identity(name)));
+    let register_inactive = |file: &str| {
+        let body = json!({"certificate": files.read(file), "state": "INACTIVE"});
+        let created = json_of(&call(&cluster, (0, ADMIN), "POST", "certificate-authorities", &body));
+        format!("certificate-authorities/{}", created["id"].as_str().unwrap())
+    };
+    let mut meter = log_in("plant-meter").unwrap();
+
+    register_inactive("ca.pem");
+    let rejected = run(&cluster, &files, "revocation-lists set region.crl --issuer region.pem").unwrap_err();
+    assert!(rejected.contains("first register the CA"), "{rejected}");
+
+    let region = register_inactive("region.pem");
+    run(&cluster, &files, "revocation-lists set region.crl").unwrap();
+    assert_closed(&mut meter, NOT_AUTHORIZED, SOON);
+    assert_eq!(log_in("plant-meter").err(), Some(Refused::Code(BAD_CREDENTIALS)));
+    assert!(log_in("meter").is_err(), "an inactive root admits no device");
+    assert_eq!(json_of(&call(&cluster, (0, ADMIN), "DELETE", &region, &Value::Null))["code"], "authority_in_use");
+}
+
+#[test]
+fn the_certificate_of_a_device_is_no_client_ca() {
+    if !tools::available("revocation lists", "openssl", tools::program("openssl")) {
+        return;
+    }
+
+    let files = Files::new();
+    fs::write(files.path("mixed.pem"), files.read("ca.pem") + &files.read("meter.pem")).unwrap();
+
+    let more = files.tls_table("server").replace("ca.pem", "mixed.pem");
+    let mut cluster =
+        Cluster::starting(Options { listeners: format!("mqtts = '{}'\n", free_address()), ..one_node(more) });
+
+    assert!(!cluster.nodes[0].ended(SOON).success());
+    let log = cluster.nodes[0].log_end();
+    assert!(log.contains("CN=meter") && log.contains("is not a CA certificate"), "{log}");
 }
