@@ -1,7 +1,8 @@
 //! The interface through which admission reads users and policies.
 
 use rollcall_cluster::{
-    ApiToken, CompiledBlockRules, CompiledPolicies, PasswordVerifier, Role, ScramKeys, User, VerifierKeyId,
+    ApiToken, CompiledBlockRules, CompiledPolicies, PasswordVerifier, Role, ScramKeys, User, UserPasswords,
+    VerifierKeyId,
 };
 use rollcall_contracts::ClientCertificate;
 use rollcall_types::ClusterTime;
@@ -15,6 +16,9 @@ pub trait UserSource: Send + Sync + 'static {
     fn current_role(&self, username: &str, at_login: Role) -> Role {
         self.user(username).map_or(at_login, |user| user.role)
     }
+
+    /// Returns the user with its current and previous password.
+    fn passwords(&self, username: &str) -> Option<UserPasswords>;
 
     /// Returns the time at which a user with this name was last deleted, if known.
     fn last_deletion(&self, username: &str) -> Option<ClusterTime>;
@@ -37,7 +41,7 @@ pub trait UserSource: Send + Sync + 'static {
     /// Returns the user's SCRAM-SHA-256 keys, if any are stored.
     fn scram_keys(&self, username: &str) -> Option<ScramKeys>;
 
-    /// Returns the user's verifier, if it was computed with this key and the user is unchanged.
+    /// Returns the verifier of the current or previous password with this user's hash, if it was computed with this key.
     fn verifier(&self, key: &VerifierKeyId, user: &User) -> Option<PasswordVerifier>;
 
     /// Returns the cluster id, from which the SCRAM salts of nonexistent users are derived. It is the same on all nodes

@@ -1,4 +1,4 @@
-//! Rate-limits failed authentications, so that password guessing is blocked before a hash is computed.
+//! Counts failed authentications and guesses against their limits. `guess_limit.rs` decides what a reached limit means.
 //!
 //! Failures are counted per source address. Behind a load balancer or gateway, all clients share one address, and one
 //! attacker must not lock out the others. Each address is therefore split into buckets with separate limits, and a user
@@ -30,8 +30,8 @@ const FAILURES_BETWEEN_SWEEPS: u32 = 1024;
 const SHARED_BUCKETS_MIN: u32 = 16;
 /// The maximum number of rate limit buckets per IP address.
 const BUCKETS_MAX: u32 = 128;
-/// A bucket may miss this many times as many fast checks as one name.
-const FAST_MISSES_FACTOR: u32 = 10;
+/// A bucket may have this many times as many guesses as one name.
+const BUCKET_GUESSES_FACTOR: u32 = 10;
 /// For this long after a failure, the next one of the same name is not a first failure.
 const RECENT_FAILURE: Duration = Duration::from_secs(60);
 
@@ -44,9 +44,13 @@ pub(crate) struct FailureLimit {
     enabled: bool,
     all_failures: KeyedLimit<BucketKey>,
     first_failures: KeyedLimit<BucketKey>,
-    /// The checks without a hash have their own limits, so that other failures do not lock known devices out.
-    fast_misses_by_name: KeyedLimit<NameKey>,
-    fast_misses_by_bucket: KeyedLimit<BucketKey>,
+    /// A guess is a wrong password that the address has not tried before.
+    guesses_by_name: KeyedLimit<NameKey>,
+    guesses_by_bucket: KeyedLimit<BucketKey>,
+    /// A lower limit for the guesses that need a hash or a backend.
+    costly_guesses: KeyedLimit<BucketKey>,
+    /// The first failed SCRAM exchange of each client id.
+    first_exchanges: KeyedLimit<BucketKey>,
     last_failures: Mutex<HashMap<NameKey, Instant>>,
     /// For each IP address, a bitmap of the users that have authenticated from it. Two users may hash to the same bit.
     accounts: Mutex<HashMap<IpAddr, u128>>,
@@ -63,8 +67,10 @@ impl FailureLimit {
             enabled: per_minute > 0,
             all_failures: KeyedLimit::new(quota(1)),
             first_failures: KeyedLimit::new(quota(1)),
-            fast_misses_by_name: KeyedLimit::new(quota(1)),
-            fast_misses_by_bucket: KeyedLimit::new(quota(FAST_MISSES_FACTOR)),
+            guesses_by_name: KeyedLimit::new(quota(1)),
+            guesses_by_bucket: KeyedLimit::new(quota(BUCKET_GUESSES_FACTOR)),
+            costly_guesses: KeyedLimit::new(quota(1)),
+            first_exchanges: KeyedLimit::new(quota(1)),
             last_failures: Mutex::default(),
             accounts: Mutex::default(),
             name_hasher: RandomState::new(),
@@ -84,15 +90,35 @@ impl FailureLimit {
         self.last_failures.lock().get(&name).is_some_and(|at| at.elapsed() < RECENT_FAILURE)
     }
 
-    pub(crate) fn allows_fast_check(&self, source: IpAddr, username: &str) -> bool {
-        self.fast_misses_by_name.retry_after_s(|| self.name_key(source, username)).is_none()
-            && self.fast_misses_by_bucket.retry_after_s(|| self.bucket(source, username)).is_none()
+    /// Returns the seconds until any new password may be checked for this name.
+    pub(crate) fn guess_retry_after_s(&self, source: IpAddr, username: &str) -> Option<u32> {
+        let by_name = self.guesses_by_name.retry_after_s(|| self.name_key(source, username));
+
+        by_name.max(self.guesses_by_bucket.retry_after_s(|| self.bucket(source, username)))
     }
 
-    /// The caller learns of a miss from the delay alone, so it counts however the login ends.
-    pub(crate) fn record_fast_check_miss(&self, source: IpAddr, username: &str) {
-        self.fast_misses_by_name.charge(self.name_key(source, username));
-        self.fast_misses_by_bucket.charge(self.bucket(source, username));
+    /// Returns the seconds until a new password may cost a hash. Repeated failures alone never cause a wait.
+    pub(crate) fn hash_retry_after_s(&self, source: IpAddr, username: &str) -> Option<u32> {
+        let costly = self.costly_guesses.retry_after_s(|| self.bucket(source, username));
+
+        costly.min(self.retry_after_s(source, username))
+    }
+
+    pub(crate) fn record_guess(&self, source: IpAddr, username: &str) {
+        let bucket = self.bucket(source, username);
+
+        self.guesses_by_name.charge(self.name_key(source, username));
+        self.guesses_by_bucket.charge(bucket);
+        self.costly_guesses.charge(bucket);
+    }
+
+    /// Returns the seconds until a client id that has not failed recently may try SCRAM.
+    pub(crate) fn first_exchange_retry_after_s(&self, source: IpAddr, username: &str) -> Option<u32> {
+        self.first_exchanges.retry_after_s(|| self.bucket(source, username))
+    }
+
+    pub(crate) fn record_first_exchange(&self, source: IpAddr, username: &str) {
+        self.first_exchanges.charge(self.bucket(source, username));
     }
 
     pub(crate) fn record_failure(&self, source: IpAddr, username: &str) {
@@ -156,7 +182,7 @@ impl FailureLimit {
 
 /// Maps an IPv6 address to its /64 prefix, because one host can use the whole prefix. Maps an IPv4-mapped address to
 /// IPv4.
-fn network(source: IpAddr) -> IpAddr {
+pub(crate) fn network(source: IpAddr) -> IpAddr {
     match source.to_canonical() {
         IpAddr::V4(address) => address.into(),
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -168,15 +194,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn guessing_across_names_ends_the_fast_checks_of_that_address() {
+    fn guessing_across_names_ends_all_checks_of_that_address() {
         let limit = FailureLimit::new(1);
         let source = IpAddr::from([192, 0, 2, 1]);
-        for name in 0..FAST_MISSES_FACTOR {
-            assert!(limit.allows_fast_check(source, "next"));
-            limit.record_fast_check_miss(source, &name.to_string());
+        for name in 0..BUCKET_GUESSES_FACTOR {
+            assert_eq!(limit.guess_retry_after_s(source, "next"), None);
+            limit.record_guess(source, &name.to_string());
         }
 
-        assert!(!limit.allows_fast_check(source, "next"));
-        assert!(limit.allows_fast_check(IpAddr::from([192, 0, 2, 2]), "next"));
+        assert!(limit.guess_retry_after_s(source, "next").is_some());
+        assert_eq!(limit.guess_retry_after_s(IpAddr::from([192, 0, 2, 2]), "next"), None);
     }
 }

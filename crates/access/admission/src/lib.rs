@@ -13,10 +13,12 @@ mod config;
 mod credentials;
 mod failure_limit;
 mod gate;
+mod guess_limit;
 mod hashing;
 mod keyed_limit;
 mod last_second;
 mod metrics;
+mod overlap_logins;
 mod rate;
 mod scram;
 mod scram_keys;
@@ -34,7 +36,7 @@ pub use gate::Admission;
 pub use gate::chain::ChainEntry;
 pub use rate::Share;
 pub use scram::ScramSha256;
-pub use scram_keys::derive_scram_keys;
+pub use scram_keys::{derive_scram_keys, derive_scram_keys_like};
 pub use verifiers::{
     Verifiers,
     external::{ExternalVerifiers, VerifierCursor, VerifierFileUpdate},

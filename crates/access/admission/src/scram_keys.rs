@@ -5,6 +5,7 @@ use pbkdf2::pbkdf2_hmac;
 use rand::Rng;
 use rollcall_cluster::{SCRAM_KEY_BYTES, ScramKeys};
 use sha2::{Digest, Sha256};
+use std::borrow::Cow;
 
 pub(crate) const SALT_BYTES: usize = 16;
 /// The PBKDF2 iteration count. A higher count slows down an attacker who tries passwords against stolen keys, but also
@@ -18,8 +19,17 @@ pub(crate) const ITERATIONS: u32 = 15_000;
 pub fn derive_scram_keys(password: &str) -> ScramKeys {
     let mut salt = [0; SALT_BYTES];
     rand::rng().fill_bytes(&mut salt);
-    let prepared = stringprep::saslprep(password).unwrap_or(password.into());
-    derive_keys(&prepared, &salt, ITERATIONS)
+    derive_keys(&prepare(password), &salt, ITERATIONS)
+}
+
+/// Like [`derive_scram_keys`], with the salt and iterations of other keys.
+#[must_use]
+pub fn derive_scram_keys_like(password: &str, like: &ScramKeys) -> ScramKeys {
+    derive_keys(&prepare(password), &like.salt, like.iterations)
+}
+
+fn prepare(password: &str) -> Cow<'_, str> {
+    stringprep::saslprep(password).unwrap_or(password.into())
 }
 
 fn derive_keys(password: &str, salt: &[u8], iterations: u32) -> ScramKeys {

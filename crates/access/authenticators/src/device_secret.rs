@@ -3,8 +3,8 @@
 use crate::DeviceToken;
 use async_trait::async_trait;
 use rollcall_contracts::{
-    Account, AuthenticationResult, Authenticator, AuthenticatorUnavailable, DeviceIdentities, PresentedCredentials,
-    Role,
+    Account, AuthenticationResult, Authenticator, AuthenticatorUnavailable, Credential, DeviceIdentities,
+    PresentedCredentials, Role,
 };
 use rollcall_types::ClientId;
 use std::{
@@ -62,9 +62,10 @@ impl Authenticator for DeviceSecret {
             return Ok(presented.refuse("the device identity has no keys"));
         }
 
-        if !identity.keys().any(|key| token.is_signed_with(key)) {
+        let Some(key) = identity.keys().find(|key| token.is_signed_with(key)) else {
             return Ok(presented.refuse("the token's signature matches neither key of the device identity"));
-        }
+        };
+        let credential = Credential::DeviceKey(key.into());
 
         if !identity.enabled {
             return Ok(presented.refuse("the device identity is disabled"));
@@ -82,6 +83,7 @@ impl Authenticator for DeviceSecret {
         };
 
         Ok(AuthenticationResult::Accepted(Arc::new(Account {
+            credential: Some(credential),
             device_properties: Some(identity.properties),
             expires_at_ms: Some(valid_until_s * 1000),
             ..Account::new(username, Role::Client)

@@ -57,6 +57,7 @@ pub struct FetchedKeys {
     /// The error and time of the last fetch, if it failed.
     last_error: ArcSwapOption<(String, Instant)>,
     refresh_requested: Notify,
+    key_withdrawn: Notify,
     /// The number of completed fetches and the time of the last one.
     completed: watch::Sender<(u64, Option<Instant>)>,
     succeeded: Counter,
@@ -86,6 +87,7 @@ impl FetchedKeys {
             fetched_at: ArcSwapOption::empty(),
             last_error: ArcSwapOption::empty(),
             refresh_requested: Notify::new(),
+            key_withdrawn: Notify::new(),
             completed: watch::Sender::new((0, None)),
             succeeded: counter!(FETCHES_TOTAL, "result" => "ok"),
             failed: counter!(FETCHES_TOTAL, "result" => "failed"),
@@ -107,6 +109,11 @@ impl FetchedKeys {
                 }
             }
         }
+    }
+
+    /// Waits until a fetched set lacks a key of the one before. Only one task may call it.
+    pub async fn until_key_withdrawn(&self) {
+        self.key_withdrawn.notified().await;
     }
 
     /// Returns the last valid key set, if any.
@@ -140,7 +147,12 @@ impl FetchedKeys {
         match self.fetch_set().await {
             Ok(keys) => {
                 self.succeeded.increment(1);
-                self.current.store(Some(Arc::new(keys)));
+
+                let keys = Arc::new(keys);
+                if self.current.swap(Some(Arc::clone(&keys))).is_some_and(|before| !keys.contains_all_of(&before)) {
+                    self.key_withdrawn.notify_one();
+                }
+
                 self.fetched_at.store(Some(Arc::new(Instant::now())));
                 self.last_error.store(None);
                 true

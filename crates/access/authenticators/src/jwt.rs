@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{Header, decode_header};
 use rollcall_contracts::{
-    AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, PresentedCredentials,
+    Account, AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, Credential,
+    PresentedCredentials,
 };
 use serde_json::{Map, Value};
 use std::{
@@ -96,14 +97,19 @@ impl Authenticator for Jwt {
         }
 
         let keys = self.keys_for(&header).await?;
-        let Some(claims) = keys.and_then(|keys| keys.verify(token, header.kid.as_deref(), header.alg)) else {
+        let Some((claims, tag)) = keys.and_then(|keys| keys.verify_with_tag(token, header.kid.as_deref(), header.alg))
+        else {
             presented.explain("the token is not signed with a configured key");
             return Ok(AuthenticationResult::NotApplicable);
         };
 
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         match self.rules.validate(&claims, presented, now_s) {
-            Ok(account) => Ok(AuthenticationResult::Accepted(Arc::new(account))),
+            Ok(account) => {
+                // Fixed keys change only with a restart, which closes all connections.
+                let credential = matches!(self.keys, KeySource::Fetched(_)).then_some(Credential::SigningKey(tag));
+                Ok(AuthenticationResult::Accepted(Arc::new(Account { credential, ..account })))
+            }
             Err(reason) if reason == EXPIRED => {
                 let expired_at_s = claims.get("exp").and_then(Value::as_f64).unwrap_or_default();
                 Ok(presented.expired(now_s.saturating_sub(expired_at_s as u64)))
@@ -117,6 +123,10 @@ impl Authenticator for Jwt {
                 Ok(presented.refuse(reason))
             }
         }
+    }
+
+    fn is_key_withdrawn(&self, tag: u64) -> bool {
+        matches!(&self.keys, KeySource::Fetched(fetched) if fetched.current().is_some_and(|keys| !keys.has_tag(tag)))
     }
 
     fn health(&self) -> AuthenticatorHealth {

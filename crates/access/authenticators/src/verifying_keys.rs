@@ -13,7 +13,10 @@ use jsonwebtoken::{
 };
 use rollcall_text_files::Pem;
 use serde_json::{Map, Value};
-use std::fmt;
+use std::{
+    fmt,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+};
 
 /// The maximum number of keys read from a key set. Further keys are ignored.
 pub(crate) const SET_KEYS_MAX: usize = 64;
@@ -37,6 +40,8 @@ pub enum HmacSecretEncoding {
 
 struct VerifyingKey {
     id: Option<String>,
+    /// Identifies the key material in a key set, within this process. A provider may reuse an id for a new key.
+    tag: u64,
     key: DecodingKey,
     algorithms: Vec<Algorithm>,
 }
@@ -112,7 +117,7 @@ impl VerifyingKeys {
     }
 
     fn single(key: DecodingKey, algorithms: &[Algorithm]) -> Self {
-        VerifyingKeys { keys: vec![VerifyingKey { id: None, key, algorithms: algorithms.to_vec() }] }
+        VerifyingKeys { keys: vec![VerifyingKey { id: None, tag: 0, key, algorithms: algorithms.to_vec() }] }
     }
 
     /// Returns true if a key matches the token's key id and algorithm.
@@ -122,6 +127,24 @@ impl VerifyingKeys {
 
     /// Returns the token's claims if one of the keys verifies its signature.
     pub(crate) fn verify(&self, token: &str, key_id: Option<&str>, algorithm: Algorithm) -> Option<Map<String, Value>> {
+        self.verify_with_tag(token, key_id, algorithm).map(|(claims, _)| claims)
+    }
+
+    pub(crate) fn has_tag(&self, tag: u64) -> bool {
+        self.keys.iter().any(|key| key.tag == tag)
+    }
+
+    pub(crate) fn contains_all_of(&self, other: &VerifyingKeys) -> bool {
+        other.keys.iter().all(|key| self.has_tag(key.tag))
+    }
+
+    /// Like [`Self::verify`], and also returns the tag of the key.
+    pub(crate) fn verify_with_tag(
+        &self,
+        token: &str,
+        key_id: Option<&str>,
+        algorithm: Algorithm,
+    ) -> Option<(Map<String, Value>, u64)> {
         // Verify only the signature. The `claims` module validates the token's contents, such as its expiry and user
         // name.
         let mut signature = Validation::new(algorithm);
@@ -130,8 +153,8 @@ impl VerifyingKeys {
         signature.validate_nbf = false;
         signature.validate_aud = false;
 
-        let fitting = self.keys.iter().filter(|key| key.matches(key_id, algorithm));
-        fitting.filter_map(|key| decode(token, &key.key, &signature).ok()).map(|token| token.claims).next()
+        let mut fitting = self.keys.iter().filter(|key| key.matches(key_id, algorithm));
+        fitting.find_map(|key| Some((decode(token, &key.key, &signature).ok()?.claims, key.tag)))
     }
 }
 
@@ -168,7 +191,8 @@ fn parse_jwk(json: &Value) -> Option<VerifyingKey> {
     };
 
     let key = DecodingKey::from_jwk(&jwk).ok()?;
-    Some(VerifyingKey { id: jwk.common.key_id, key, algorithms })
+    let tag = BuildHasherDefault::<DefaultHasher>::default().hash_one(&jwk.algorithm);
+    Some(VerifyingKey { id: jwk.common.key_id, tag, key, algorithms })
 }
 
 /// Returns `None` for an encryption algorithm.

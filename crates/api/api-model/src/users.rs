@@ -33,6 +33,35 @@ pub struct UserAlone {
     pub role: OpenEnum<Role>,
     /// Whether the user can authenticate with SCRAM-SHA-256.
     pub scram: bool,
+    /// When the previous password stops working, in Unix milliseconds. Only present during an overlap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlap_ends_at: Option<u64>,
+}
+
+/// A password that stays valid during the overlap of a rotation, and the clients that still use it.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, ToSchema)]
+pub struct PreviousPassword {
+    /// When it stops working, in Unix milliseconds.
+    pub ends_at: u64,
+    /// The number of open MQTT connections that logged in with it.
+    pub connections: u64,
+    /// One page of their client ids, sorted.
+    pub client_ids: Vec<String>,
+    /// The value of `after` for the next page; null on the last page.
+    pub next: Option<String>,
+    /// The last ten clients that logged in with it, the latest first. A node forgets them when it restarts.
+    pub logins: Vec<PreviousPasswordLogin>,
+    /// The nodes whose clients are missing.
+    pub missing_nodes: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, ToSchema)]
+pub struct PreviousPasswordLogin {
+    /// Null for an HTTP request.
+    pub client_id: Option<String>,
+    pub address: String,
+    /// Unix time in milliseconds.
+    pub at: u64,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -50,6 +79,9 @@ pub struct User {
     pub username: String,
     #[schema(value_type = Role)]
     pub role: OpenEnum<Role>,
+    /// When the previous password stops working, in Unix milliseconds. Only present during an overlap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlap_ends_at: Option<u64>,
 }
 
 /// A user to create or update. A new user requires a password.
@@ -62,6 +94,11 @@ pub struct GivenUser {
     pub role: Option<Role>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
+    /// Keeps the current password valid for this many seconds. Without it, a new password closes the old
+    /// one's connections at once, and revokes the user's API tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 316224000)]
+    pub overlap_s: Option<u64>,
     /// Rejects a password that is short, repetitive, common or the user name. Otherwise any password is accepted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reject_weak_password: bool,
@@ -71,6 +108,11 @@ pub struct GivenUser {
 #[serde(deny_unknown_fields)]
 pub struct GivenPassword {
     pub password: String,
+    /// Keeps the current password valid for this many seconds. Without it, a new password closes the old
+    /// one's connections at once, and revokes the user's API tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 316224000)]
+    pub overlap_s: Option<u64>,
     /// Rejects a password that is short, repetitive, common or the user name. Otherwise any password is accepted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reject_weak_password: bool,

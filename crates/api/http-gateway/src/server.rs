@@ -11,6 +11,7 @@ use crate::{
     request::{
         client_certificate::{self, PeerCertificate},
         connection_number,
+        last_login::LastLogin,
     },
 };
 use actix_http::{ConnectionType, Extensions, HttpService, Protocol, Request, Response};
@@ -188,6 +189,7 @@ impl Acceptor {
             .on_connect_ext(move |stream: &Stream, extensions: &mut Extensions| {
                 let (socket, session) = stream.parts();
                 extensions.insert(Rc::clone(&socket.connection));
+                extensions.insert(LastLogin::default());
                 if settings.kind == SocketKind::Http {
                     connection_number::assign(extensions);
                     if let (Some(certificates), Some(session)) = (&certificates, session)

@@ -89,7 +89,7 @@ impl Call<'_> {
         only_if: Condition,
         change: ManagedChange,
     ) -> Result<ClusterOutcome, Problem> {
-        self.review.prepare(&change).await;
+        self.review.prepare(&change, self.caller.name()).await;
         widening::ensure_confirmed(self, &change)?;
 
         match self.review.commit(self.change_request(only_if, change)).await.map_err(|_| Problem::NO_QUORUM)? {

@@ -67,6 +67,7 @@ pub(super) fn refusal_problem(refusal: &ClusterRefusal) -> Problem {
         ClusterRefusal::OlderRevocationList => Problem::OLDER_REVOCATION_LIST,
         ClusterRefusal::AuthorityInUse => Problem::AUTHORITY_IN_USE,
         ClusterRefusal::CertificateRevoked => Problem::CERTIFICATE_REVOKED,
+        ClusterRefusal::OverlapInProgress => Problem::OVERLAP_IN_PROGRESS,
         ClusterRefusal::LastAdmin => Problem::LAST_ADMIN,
         ClusterRefusal::TooMany { .. } => Problem::LIMIT_REACHED,
         ClusterRefusal::NotFormed => Problem::NO_CLUSTER_YET,

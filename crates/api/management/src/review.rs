@@ -55,13 +55,13 @@ impl<'a> Review<'a> {
     }
 
     /// Checks a change ahead of [`Self::commit`]. This node's copy of the settings is current afterwards.
-    pub(crate) async fn prepare(&self, change: &ManagedChange) {
-        self.check(change, if self.is_dry_run { DRY_RUN_TIMEOUT } else { WRITE_TIMEOUT }).await;
+    pub(crate) async fn prepare(&self, change: &ManagedChange, by: &str) {
+        self.check(change, by, if self.is_dry_run { DRY_RUN_TIMEOUT } else { WRITE_TIMEOUT }).await;
     }
 
     /// Checks and commits a change. A dry run gets its refusal, or else an error that ends the handler.
     pub(crate) async fn commit(&self, request: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {
-        self.prepare(&request.change).await;
+        self.prepare(&request.change, &request.requested_by).await;
         let outcome = self.commit_maintenance(request).await?;
         self.has_stopped.set(self.is_dry_run && !matches!(outcome, ClusterOutcome::Refused(_)));
         if self.has_stopped() { Err(ChangeUnavailable) } else { Ok(outcome) }
@@ -92,7 +92,7 @@ impl<'a> Review<'a> {
 
     /// Checks a change that the handler does not commit.
     pub(crate) async fn preview(&self, change: &ManagedChange) -> Report {
-        self.check(change, DRY_RUN_TIMEOUT).await;
+        self.check(change, "", DRY_RUN_TIMEOUT).await;
         self.report.get().cloned().unwrap_or_default()
     }
 
@@ -101,11 +101,11 @@ impl<'a> Review<'a> {
         self.report.get_or_init(|| report);
     }
 
-    async fn check(&self, change: &ManagedChange, timeout: Duration) {
+    async fn check(&self, change: &ManagedChange, by: &str, timeout: Duration) {
         let deps = &self.worker.deps;
         let read = || {
             let mut changes = None;
-            deps.access.inspect_state(&mut |state| changes = ChangeSet::of(state, change));
+            deps.access.inspect_state(&mut |state| changes = ChangeSet::of_request(state, change, by));
             changes
         };
         if self.report.get().is_some() || read().is_none() {

@@ -20,6 +20,10 @@ pub trait ClientControl: Send + Sync + 'static {
     /// Closes the client's connection on any node. With `and_session`, also deletes its session.
     async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError>;
 
+    /// Closes the connections that logged in with a key that their device identity no longer has. Returns the clients
+    /// that no node could check.
+    async fn check_device_keys(&self, client_ids: Vec<ClientId>) -> Vec<ClientId>;
+
     /// Returns the subscriptions of the client's session, whether the client is connected or not.
     async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<Subscription>, ControlError>;
 

@@ -33,7 +33,7 @@ mod statistics;
 pub mod trace;
 mod when_woken;
 
-pub use access::account::{Account, AccountOrigin, Role};
+pub use access::account::{Account, AccountOrigin, Credential, Role};
 pub use access::authenticator::{
     AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, ConfiguredAuthenticator,
     HashComparison, PasswordHashing, PresentedCredentials, RejectionReason,
@@ -71,6 +71,7 @@ pub use diagnostics::activity::{
     UndeliveredMessages,
 };
 pub use diagnostics::live::{LiveEvent, LiveStreamError, PacketFilter, TRACED_PAYLOAD_BYTES_MAX, TracedPacket};
+pub use diagnostics::overlap::{ClusterOverlapUsage, OverlapLogin, OverlapUsage};
 pub use diagnostics::policy_impact::{ClusterPolicyImpact, PolicyImpact};
 pub use diagnostics::search::{DelayedSubscriber, NodeSearchResult};
 pub use diagnostics::topic_counts::{ClusterTopicCounts, TopicCounts};

@@ -141,3 +141,7 @@ pub const ALERT_DETAILS: u8 = 10;
 pub const CONFINING_POLICIES: u8 = 11;
 /// Nodes neither dial nor accept clear text.
 pub const ENCRYPTED_MESH: u8 = 11;
+/// The passwords of a user are numbered, and a replaced one can stay valid for an overlap.
+pub const PASSWORD_ROTATION: u8 = 11;
+/// An API token ends with the credential that created it.
+pub const DEPENDENT_TOKENS: u8 = 11;

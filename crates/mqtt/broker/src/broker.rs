@@ -23,7 +23,7 @@ use crate::{
     inbox_tasks::{maintenance::GroupMaintainer, reader::InboxReader, shared_lag::SharedLag},
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
-    local_admin::LocalAdmin,
+    local_admin::{CredentialParts, LocalAdmin},
     locations::Locator,
     member_loads::MemberLoads,
     metrics::{ExportAccounting, Metrics},
@@ -207,7 +207,7 @@ impl Broker {
         let inbox_maintenance = GroupMaintainer::new(&resources, &session_events, &inboxes, &shared);
         let shared_lag = SharedLag::new(&resources, &inboxes);
         let client_ids = ClientIdSelector::new(catalog.watch());
-        let authorizer = ConnectAuthorizer::new(&resources, &limits, authenticators, identities, client_ids);
+        let authorizer = ConnectAuthorizer::new(&resources, &limits, authenticators, identities.clone(), client_ids);
 
         let attacher = InboxAttacher::new(
             &resources,
@@ -236,7 +236,8 @@ impl Broker {
         );
 
         let refreshes = LoginRefreshes::new(&resources, &access, &wills);
-        let admin = LocalAdmin::new(&resources, &inboxes, &limits, &sessions, &retained, &subscriber, refreshes);
+        let credentials = CredentialParts { refreshes, access: access.clone(), identities };
+        let admin = LocalAdmin::new(&resources, &inboxes, &limits, &sessions, &retained, &subscriber, credentials);
         let calls = Calls::new(&resources, &locator);
         let data_plane = HttpDataPlane::new(&resources, &publisher, &calls);
         let peer_server = PeerServer::new(&resources, &inboxes, &wills, &connector.coordinator, &admin, &calls);

@@ -10,7 +10,11 @@ use rollcall_contracts::{
 };
 use rollcall_inbox::SessionView;
 use rollcall_types::{ClientId, Epoch, NodeId, Subscription};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// Time to wait for a kicked client to go offline, in addition to one lease. A dead node is fenced by then.
 const KICK_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
@@ -153,6 +157,19 @@ impl ClientControl for ClientAdmin {
         }
 
         if ended { Ok(()) } else { Err(ControlError::NotConnected) }
+    }
+
+    async fn check_device_keys(&self, client_ids: Vec<ClientId>) -> Vec<ClientId> {
+        let mut unchecked: BTreeSet<ClientId> = client_ids.iter().cloned().collect();
+
+        for (_, reply) in self.request_all(&PeerRequest::CheckDeviceKeys(client_ids)).await {
+            let Some(PeerReply::CheckedClients(checked)) = reply else { continue };
+            for client_id in &checked {
+                unchecked.remove(client_id);
+            }
+        }
+
+        unchecked.into_iter().collect()
     }
 
     async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<Subscription>, ControlError> {

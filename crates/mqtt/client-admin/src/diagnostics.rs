@@ -6,8 +6,9 @@ use futures_util::stream::BoxStream;
 use rollcall_broker::{PeerReply, PeerRequest};
 use rollcall_cluster::{ProposedPolicies, RevocationList};
 use rollcall_contracts::{
-    ClientActivity, ClusterPolicyImpact, ClusterTopicCounts, ConnectionRecord, ControlError, DelayedSubscriber,
-    Diagnostics, LiveEvent, LiveStreamError, NodeSearchResult, PacketFilter, QueuedMessages, TracedPacket,
+    ClientActivity, ClusterOverlapUsage, ClusterPolicyImpact, ClusterTopicCounts, ConnectionRecord, ControlError,
+    DelayedSubscriber, Diagnostics, LiveEvent, LiveStreamError, NodeSearchResult, PacketFilter, QueuedMessages,
+    TracedPacket,
 };
 use rollcall_inbox::{FoundSubscription, PersistentSession, SessionSearch, SubscriptionSearch};
 use rollcall_routing::check_topic_filter;
@@ -98,6 +99,20 @@ impl Diagnostics for ClientAdmin {
 
     async fn revocation_impact(&self, list: RevocationList) -> ClusterPolicyImpact {
         merge_impacts(self.request_all(&PeerRequest::RevocationImpact(Box::new(list))).await, Vec::new())
+    }
+
+    async fn overlap_usage(&self, username: &str, after: &str, limit: u16) -> ClusterOverlapUsage {
+        let request = PeerRequest::GetOverlapUsage { username: username.to_owned(), after: after.to_owned(), limit };
+        let mut usage = ClusterOverlapUsage::default();
+
+        for (node, reply) in self.request_all(&request).await {
+            match reply {
+                Some(PeerReply::OverlapUsage(of_node)) => usage.total.merge(of_node, limit.into()),
+                _ => usage.unresponsive_nodes.extend(node),
+            }
+        }
+
+        usage
     }
 
     async fn topic_counts(&self) -> ClusterTopicCounts {

@@ -149,7 +149,7 @@ pub const KEYS: &[Key] = &[
     key("limits.client_id_bytes_max", U32, "Maximum length of a client id, 23 to 65535. 0 means 65535."),
     key("limits.topic_alias_max", U32, "Maximum topic aliases per MQTT 5 client, at most 65535."),
     key("limits.connect_timeout_ms", U32, "Timeout from the TCP connection to the complete CONNECT, at least 100. It restarts when the node begins a TLS handshake. It cannot be disabled, because silent connections would never close."),
-    key("limits.auth_failures_per_minute", U32, "Failed HTTP and MQTT authentications per source address. If many users log in from one address, such as a load balancer's, their names are divided into groups and the limit applies to each group."),
+    key("limits.auth_failures_per_minute", U32, "Different wrong passwords that one source address may try over HTTP and MQTT. If many users log in from one address, such as a load balancer's, their names are divided into groups and the limit applies to each group."),
     key("limits.retained_messages", U32, "Maximum retained messages in the cluster, divided equally among the partitions. If unset, one for every 256 bytes of the default of retained_bytes, so 1048576 or more."),
     key("limits.retained_bytes", U63, "Maximum bytes of retained messages in the cluster, including topics and properties, divided equally among the partitions. If unset, 1/6 of the smallest node's memory or 1/16 of its disk, whichever is less, but at least 256 MiB."),
     key("limits.inbox_bytes", U63, "Maximum bytes of persistent sessions and their queued messages in the cluster, divided equally among the inbox groups. If unset, 7/8 of the smallest node's memory or 1/4 of the disk that its spools leave, whichever is less, but at least 4 GiB."),

@@ -29,7 +29,10 @@ use rollcall_http_gateway::{Addresses, Dependencies, Gateway, GatewayConfig, Pro
 use rollcall_mesh::Mesh;
 use rollcall_mqtt_listener::{ListenerConfig, MqttListeners};
 use rollcall_operations::{
-    access::{accounts, authenticators::Authenticators},
+    access::{
+        accounts,
+        authenticators::{Authenticators, RemoteKeySets},
+    },
     alarms::{self, AlarmSources, ReadinessAlarms as _},
     errors::StartError,
     membership::{
@@ -94,6 +97,7 @@ struct Startup {
     second_cluster: SecondClusterGuard,
     readiness: Arc<NodeReadiness>,
     certificates: Option<Arc<Certificates>>,
+    key_sets: RemoteKeySets,
     leaving: Arc<watch::Sender<bool>>,
     log_level: Arc<dyn LogLevel>,
     components: Arc<OnceLock<Components>>,
@@ -197,6 +201,7 @@ impl Node {
             mesh: Arc::clone(&mesh),
             advertised_hello,
             certificates,
+            key_sets: key_sets.clone(),
             leaving: Arc::clone(&leaving),
             log_level: log.level,
             components: Arc::clone(&parts),
@@ -499,6 +504,10 @@ impl Startup {
 
         let accounts = parts.accounts.clone();
         let certificates = self.certificates.clone();
+        for keys in &self.key_sets {
+            tasks.spawn(accounts::watch_key_set(keys.clone(), broker.clone(), stop.clone()));
+        }
+
         tasks.spawn(accounts::watch_offline_sessions(accounts.clone(), broker.clone(), stop.clone()));
         tasks.spawn(accounts::watch_access_changes(
             replication.clone(),

@@ -2,8 +2,8 @@
 
 use crate::{
     AccessState, ClusterOutcome, ClusterRefusal, ClusterState, DeletedUsers, InboxGroups, KeptAccess, Liveness,
-    POLICIES_MAX, POLICIES_MAX_FORMAT_7, PasswordVerifiers, Resources, RestoreProgress, RestoredItem, RevocationLists,
-    USERS_MAX, USERS_MAX_FORMAT_7, WrittenOffsets, policy::upgrade::keep_access,
+    POLICIES_MAX, POLICIES_MAX_FORMAT_7, PasswordHistory, PasswordVerifiers, Resources, RestoreProgress, RestoredItem,
+    RevocationLists, USERS_MAX, USERS_MAX_FORMAT_7, WrittenOffsets, policy::upgrade::keep_access,
 };
 use rollcall_types::{NodeId, RealTime, WallTime, formats};
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,8 @@ pub enum SnapshotSection {
     WrittenOffsets(WrittenOffsets),
     /// Added in format 9.
     RevocationLists(RevocationLists),
+    /// Added in format 11.
+    PasswordHistory(PasswordHistory),
 }
 
 impl ClusterState {
@@ -94,6 +96,10 @@ impl ClusterState {
             sections.push(SnapshotSection::RevocationLists(self.revocation_lists.clone()));
         }
 
+        if !self.password_history.numbers.is_empty() {
+            sections.push(SnapshotSection::PasswordHistory(self.password_history.clone()));
+        }
+
         sections
     }
 
@@ -110,6 +116,7 @@ impl ClusterState {
                 SnapshotSection::LastBackup(at) => self.last_backup_at = Some(at),
                 SnapshotSection::WrittenOffsets(offsets) => self.written_offsets = offsets,
                 SnapshotSection::RevocationLists(lists) => self.revocation_lists = lists,
+                SnapshotSection::PasswordHistory(history) => self.password_history = history,
             }
         }
 
@@ -172,7 +179,8 @@ impl ClusterState {
 
     /// Converts the access control data and the resources into the items that another cluster restores.
     pub fn into_restore_items(self) -> impl Iterator<Item = RestoredItem> {
-        let ClusterState { users, policies, access, resources, verifiers, revocation_lists, .. } = self;
+        let ClusterState { users, policies, access, resources, verifiers, revocation_lists, password_history, .. } =
+            self;
         let resources: Vec<_> = resources.iter().map(|(key, one)| RestoredItem::Resource(key, one.clone())).collect();
         let users = users.into_values().map(RestoredItem::User);
         let rules = access.block_rules.into_values().map(RestoredItem::BlockRule);
@@ -191,6 +199,7 @@ impl ClusterState {
             .chain(certificates)
             .chain(revocation_lists.0.into_values().map(RestoredItem::RevocationList))
             .chain(resources)
-            .chain(verifiers.into_restore_items())
+            .chain(verifiers.into_restore_items(&password_history))
+            .chain(password_history.into_restore_items())
     }
 }

@@ -51,6 +51,9 @@ pub use access::certificates::{
 };
 pub use access::deleted_users::DeletedUsers;
 pub use access::managed::{AuditAction, ManagedChange, ManagedRequest, NOTE_BYTES_MAX, PasswordHash};
+pub use access::password_history::{
+    PasswordHistory, PasswordId, PasswordRotation, PasswordStatus, PreviousPassword, UserPasswords,
+};
 pub use access::policy_import::{PolicyImport, PolicyImportPlan, PolicyImportResult};
 pub use access::policy_set::{PolicyChange, PolicySet};
 pub use access::restriction::{FLEET_KIND, Restriction, RestrictionError, RouteDenial, Scope, Scopes};

@@ -129,6 +129,9 @@ pub enum ClusterRefusal {
     UnknownRevocationList,
     #[error("a newer revocation list of this issuer is stored")]
     OlderRevocationList,
+    /// Added in format version 11.
+    #[error("the overlap of an earlier password rotation has not ended")]
+    OverlapInProgress,
 }
 
 impl ClusterOutcome {
@@ -164,6 +167,7 @@ impl ClusterOutcome {
             ClusterOutcome::Refused(ClusterRefusal::UnknownRevocationList | ClusterRefusal::OlderRevocationList) => {
                 formats::REVOCATION_LISTS
             }
+            ClusterOutcome::Refused(ClusterRefusal::OverlapInProgress) => formats::PASSWORD_ROTATION,
             _ => 1,
         }
     }

@@ -6,9 +6,9 @@
 //! `Complete` must first verify that they have finished.
 
 use crate::{
-    AccessState, Actor, ApiToken, AuditRecord, Authority, BlockRule, DeviceCertificate, PasswordVerifier,
-    PasswordVerifiers, Policy, ResourceKey, Resources, RevocationList, RevocationLists, ScramKeys, StoredResource,
-    User, WrappedVerifierKey, foreign_hash,
+    AccessState, Actor, ApiToken, AuditRecord, Authority, BlockRule, DeviceCertificate, PasswordHistory,
+    PasswordVerifier, PasswordVerifiers, Policy, PreviousPassword, ResourceKey, Resources, RevocationList,
+    RevocationLists, ScramKeys, StoredResource, User, WrappedVerifierKey, foreign_hash,
 };
 use rollcall_types::{BackupId, ClusterTime, formats};
 use serde::{Deserialize, Serialize};
@@ -57,6 +57,7 @@ impl RestoreStep {
             RestoredItem::VerifierKey(_) | RestoredItem::Verifier(..) => formats::PASSWORD_VERIFIERS,
             RestoredItem::Token(token) => token.format_version().max(formats::RESTORES),
             RestoredItem::RevocationList(_) => formats::REVOCATION_LISTS,
+            RestoredItem::PasswordHistory { .. } => formats::PASSWORD_ROTATION,
             _ => formats::RESTORES,
         });
 
@@ -86,6 +87,12 @@ pub enum RestoredItem {
     Verifier(String, PasswordVerifier),
     /// Added in format version 9.
     RevocationList(RevocationList),
+    /// Added in format version 11.
+    PasswordHistory {
+        username: String,
+        number: u32,
+        previous: Option<PreviousPassword>,
+    },
 }
 
 /// Records how much of a backup has been restored. The record stays in the cluster state after the restore completes.
@@ -128,6 +135,7 @@ impl StagedAccessData {
         resources: &mut Resources,
         verifiers: &mut PasswordVerifiers,
         lists: &mut RevocationLists,
+        history: &mut PasswordHistory,
     ) {
         let access = &mut self.access;
         match item {
@@ -148,13 +156,18 @@ impl StagedAccessData {
             RestoredItem::Verifier(username, verifier) => _ = verifiers.by_user.insert(username, verifier),
             // Lists need no staging either: a restore begins without any, and no client connects until it ends.
             RestoredItem::RevocationList(list) => _ = lists.0.insert(list.id.clone(), list),
+            // The history is ignored until the restore ends.
+            RestoredItem::PasswordHistory { username, number, previous } => {
+                history.insert_restored(username, number, previous);
+            }
         }
     }
 }
 
 impl PasswordVerifiers {
-    pub(crate) fn into_restore_items(self) -> impl Iterator<Item = RestoredItem> {
-        let key = self.key.filter(|_| !self.by_user.is_empty()).map(RestoredItem::VerifierKey);
+    pub(crate) fn into_restore_items(self, history: &PasswordHistory) -> impl Iterator<Item = RestoredItem> + use<> {
+        let is_used = !self.by_user.is_empty() || history.previous.values().any(|previous| previous.verifier.is_some());
+        let key = self.key.filter(|_| is_used).map(RestoredItem::VerifierKey);
         key.into_iter().chain(self.by_user.into_iter().map(|(name, verifier)| RestoredItem::Verifier(name, verifier)))
     }
 }

@@ -3,8 +3,10 @@
 //! proposer validates the syntax of policies and users.
 
 mod access;
+mod dependent_tokens;
 pub(crate) mod limit_changes;
 mod managed;
+mod passwords;
 mod policies;
 mod resources;
 mod restore;
@@ -99,6 +101,9 @@ pub struct ClusterState {
     /// Snapshots store it as a section, unless it is empty. A restore does not copy it.
     #[serde(skip)]
     pub(crate) written_offsets: crate::WrittenOffsets,
+    /// Snapshots store it as a section, unless it is empty.
+    #[serde(skip)]
+    pub(crate) password_history: crate::PasswordHistory,
 }
 
 impl ClusterState {
@@ -200,6 +205,8 @@ impl ClusterState {
             max: self.users_max(),
             now: self.real_now(),
             has_adopted_format: self.adopted_format.is_some(),
+            counts_passwords: self.format_version_in_use() >= formats::PASSWORD_ROTATION,
+            history: &mut self.password_history,
             by_name: &mut self.users,
             scram_keys: &mut self.access.scram_keys,
             verifiers: &mut self.verifiers,
@@ -385,7 +392,8 @@ impl ClusterState {
             let rules = self.access.block_rules().values().filter_map(BlockRule::end);
             let tokens = self.access.tokens().values().filter_map(ApiToken::end);
             let mutes = self.resources.of_kind(MUTE_KIND).into_iter().flat_map(|set| set.by_name().values());
-            let tags = rules.chain(tokens).map(|end| end.tag).chain(mutes.map(|mute| mute.tag));
+            let overlaps = self.password_history.previous.values().map(crate::PreviousPassword::end);
+            let tags = rules.chain(tokens).chain(overlaps).map(|end| end.tag).chain(mutes.map(|mute| mute.tag));
             self.written_offsets.keep(tags, &self.real_time);
         }
 
@@ -401,8 +409,17 @@ impl ClusterState {
                 && (is_fixed || end.at.unix_ms() <= self.time.0)
         };
 
+        if self.format_version_in_use() >= formats::DEPENDENT_TOKENS {
+            self.access.reparent_children_of_ended(has_ended);
+        }
+
         if self.access.remove_ended(has_ended) {
             self.access_revision += 1;
         }
+
+        let overlaps = &mut self.password_history.previous;
+        let before = overlaps.len();
+        overlaps.retain(|_, previous| !has_ended(previous.ends_at, previous.end().tag));
+        self.access_revision += u64::from(overlaps.len() < before);
     }
 }

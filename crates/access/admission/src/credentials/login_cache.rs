@@ -72,6 +72,13 @@ impl<V> LoginCache<V> {
         CacheKey(hash.finish128().as_bytes())
     }
 
+    /// Returns the cache key for any combination of values.
+    pub(crate) fn key_of(&self, values: impl Hash) -> CacheKey {
+        let mut hash = self.keyed_hasher;
+        values.hash(&mut hash);
+        CacheKey(hash.finish128().as_bytes())
+    }
+
     /// Reads an entry under a read lock, and marks it as recently used.
     pub(crate) fn get<R>(&self, key: &CacheKey, read: impl FnOnce(&V) -> R) -> Option<R> {
         let shard = self.shard(key).read();
@@ -109,11 +116,14 @@ impl<V> LoginCache<V> {
         }
     }
 
-    pub(crate) fn remove(&self, key: &CacheKey) {
+    /// Returns true if there was an entry.
+    pub(crate) fn remove(&self, key: &CacheKey) -> bool {
         let mut shard = self.shard(key).write();
-        if shard.entries.remove(key).is_some() {
+        let was_present = shard.entries.remove(key).is_some();
+        if was_present {
             shard.order.retain(|other| other != key);
         }
+        was_present
     }
 
     pub(crate) fn len(&self) -> usize {

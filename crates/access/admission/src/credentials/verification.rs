@@ -6,13 +6,14 @@ use crate::{
         login_cache::CacheKey,
         stored_passwords::{Login, StoredPasswords, UserSnapshot},
     },
+    guess_limit::{Allowance, Attempt, Caller, Scope},
     hashing::{
         pool::HashPool,
         queue::{Class, Disposition, Purpose},
     },
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{AuthenticationResult, SourceAddress};
+use rollcall_contracts::{AuthenticationResult, FINGERPRINT_BYTES, SourceAddress};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{Semaphore, watch},
@@ -48,6 +49,9 @@ struct HashJob {
     username: String,
     password: Vec<u8>,
     source: SourceAddress,
+    client_id: Option<String>,
+    certificate: Option<[u8; FINGERPRINT_BYTES]>,
+    allowance: Allowance,
     outcome: watch::Sender<Outcome>,
 }
 
@@ -68,7 +72,7 @@ impl LoginQueue {
         let result = async {
             let waiters = if class == Class::Http { &self.http_waiters } else { &self.mqtt_waiters };
             let _waiting = waiters.try_acquire().ok()?;
-            let key = (login.key, stored.map(|stored| (stored.version, stored.user.password_hash)));
+            let key = (login.key, stored.map(|stored| (stored.version, stored.passwords.user.password_hash)));
 
             let mut outcome = self.join_or_submit(login, key, class, purpose)?;
             outcome.changed().await.ok()?;
@@ -93,7 +97,8 @@ impl LoginQueue {
         class: Class,
         purpose: Purpose,
     ) -> Option<watch::Receiver<Outcome>> {
-        let has_failed = self.passwords.failures.has_failed_recently(login.source, login.username);
+        let Attempt { caller, password, certificate } = login.attempt;
+        let has_failed = self.passwords.failures.has_failed_recently(caller.source, login.username);
         let mut in_flight = self.in_flight.lock();
         let attempts = in_flight.get(login.username);
         if let Some(outcome) = attempts.and_then(|attempts| attempts.get(&key)) {
@@ -108,8 +113,11 @@ impl LoginQueue {
             in_flight: Arc::clone(&self.in_flight),
             key: key.clone(),
             username: login.username.to_owned(),
-            password: login.password.to_vec(),
-            source: login.source,
+            password: password.to_vec(),
+            source: caller.source,
+            client_id: caller.client_id.map(str::to_owned),
+            certificate: certificate.copied(),
+            allowance: login.allowance,
             outcome: outcome.clone(),
         };
 
@@ -126,8 +134,11 @@ impl LoginQueue {
 impl HashJob {
     /// Returns true if it computed a hash.
     fn run(self, disposition: Disposition) -> bool {
-        let login = Login { key: self.key.0, username: &self.username, password: &self.password, source: self.source };
-        let shortcut = self.outcome_without_hash(disposition);
+        let caller = Caller { source: self.source, name: &self.username, client_id: self.client_id.as_deref() };
+        let attempt = Attempt { caller, password: &self.password, certificate: self.certificate.as_ref() };
+        let login = Login { key: self.key.0, username: &self.username, attempt, allowance: self.allowance };
+
+        let shortcut = self.outcome_without_hash(login, disposition);
         let needs_hash = shortcut.is_none();
         let outcome = shortcut.unwrap_or_else(|| (self.passwords.check_hash(login), Duration::ZERO));
         let has_failed = needs_hash && !matches!(outcome.0, AuthenticationResult::Accepted(_));
@@ -136,17 +147,22 @@ impl HashJob {
         if self.outcome.send(outcome).is_err() && has_failed {
             // No caller is left to count the failure, and disconnecting early must not evade the limit.
             self.passwords.failures.record_failure(self.source, &self.username);
+
+            let guesses = &self.passwords.guesses;
+            guesses.record_wrong(caller, guesses.key(attempt, self.passwords.user_tag(caller.name), Scope::AnyClient));
         }
         needs_hash
     }
 
     /// Returns the outcome if the hash need not be computed after all.
-    fn outcome_without_hash(&self, disposition: Disposition) -> Option<Outcome> {
-        if let Some(account) = self.passwords.cached(&self.key.0) {
-            return Some((AuthenticationResult::Accepted(account), Duration::ZERO));
+    fn outcome_without_hash(&self, login: Login<'_>, disposition: Disposition) -> Option<Outcome> {
+        if let Some(entry) = self.passwords.cached(&self.key.0) {
+            return Some((AuthenticationResult::Accepted(self.passwords.accept_cached(login, entry)), Duration::ZERO));
         }
+
         // The address may have reached its limit during the wait.
-        let is_blocked = self.passwords.failures.retry_after_s(self.source, &self.username).is_some();
+        let is_blocked = self.allowance != Allowance::KnownClient
+            && self.passwords.failures.hash_retry_after_s(self.source, &self.username).is_some();
         let is_unwanted = is_blocked || self.outcome.is_closed();
         let disposition = if is_unwanted { Disposition::Shed } else { disposition };
 

@@ -5,10 +5,16 @@
 //! client without credentials may be accepted as anonymous, but only after every authenticator has been tried. With
 //! `anonymous_unknown_users`, so may a client with unrecognized credentials.
 
-use crate::{Admission, credentials::stored_passwords::Login, hashing::queue::Class, metrics::AuthenticatorMetrics};
+use crate::{
+    Admission,
+    credentials::stored_passwords::Login,
+    guess_limit::{Allowance, Attempt, Caller, Scope},
+    hashing::queue::Class,
+    metrics::AuthenticatorMetrics,
+};
 use rollcall_contracts::{
-    Account, AuthError, AuthenticationResult, Authenticator, DATABASE_AUTHENTICATOR, DEVICE_TOKEN_PREFIX,
-    PresentedCredentials, attempted_name,
+    Account, AccountOrigin, AuthError, AuthenticationResult, Authenticator, DATABASE_AUTHENTICATOR,
+    DEVICE_TOKEN_PREFIX, PresentedCredentials, attempted_name,
 };
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
@@ -45,6 +51,10 @@ impl ChainEntry {
 
     pub(crate) fn can_reload(&self) -> bool {
         matches!(&self.backend, Backend::External(authenticator) if authenticator.can_reload())
+    }
+
+    pub(crate) fn is_key_withdrawn(&self, tag: u64) -> bool {
+        matches!(&self.backend, Backend::External(authenticator) if authenticator.is_key_withdrawn(tag))
     }
 
     fn record_result(&self, result: &Result<AuthenticationResult, AuthError>) {
@@ -95,7 +105,9 @@ impl Admission {
 
     /// Runs the authenticators in order until one of them decides.
     async fn try_authenticators(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
-        let name = attempted_name(presented.username, presented.client_id);
+        let attempt = attempt_of(presented);
+        let allowance = self.admit_attempt(attempt)?;
+
         if presented.password.is_some_and(|password| password.starts_with(DEVICE_TOKEN_PREFIX.as_bytes())) {
             // The authenticator `device_secret` replaces this text.
             presented.explain("the password is a device token; list device_secret first in auth.authenticators");
@@ -107,6 +119,7 @@ impl Admission {
         let defers_users = has_database
             && self.users.is_available()
             && self.users.user(presented.username.unwrap_or_default()).is_none();
+
         for (step, entry) in self.chain.iter().chain(&self.chain).enumerate() {
             let is_deferred = defers_users && matches!(entry.backend, Backend::StoredUsers);
             let is_second_pass = step >= self.chain.len();
@@ -114,12 +127,23 @@ impl Admission {
                 continue;
             }
 
-            let result = self.run_authenticator(entry, presented).await;
+            let result = self.run_authenticator(entry, presented, allowance).await;
             entry.record_result(&result);
 
             match result? {
-                AuthenticationResult::Accepted(account) => return Ok(account.with_certificate(presented.certificate)),
-                AuthenticationResult::Refused => return Err(self.record_rejection(presented.source, name)),
+                AuthenticationResult::Accepted(account) => {
+                    if self.vouches_for_name(&account, attempt.caller.name) {
+                        self.passwords.guesses.record_login(attempt.caller);
+                    }
+                    return Ok(account.with_certificate(presented.certificate));
+                }
+                AuthenticationResult::Refused => {
+                    let scope = match entry.backend {
+                        Backend::StoredUsers => Scope::AnyClient,
+                        Backend::External(_) => Scope::ThisClient,
+                    };
+                    return Err(self.record_refusal(attempt, scope, allowance));
+                }
                 AuthenticationResult::Expired => return Err(self.record_expiry()),
                 AuthenticationResult::Busy => return Err(AuthError::Busy),
                 AuthenticationResult::NotApplicable => {}
@@ -127,14 +151,34 @@ impl Admission {
         }
 
         // No authenticator knows the client.
-        if has_database {
-            self.check_failure_limit(presented.source, name)?;
-        }
         if !self.may_be_anonymous(presented) {
-            return Err(self.record_rejection(presented.source, name));
+            // A backend may know the user under another client id.
+            let scope =
+                if self.chain.iter().any(ChainEntry::can_reload) { Scope::ThisClient } else { Scope::AnyClient };
+            return Err(self.record_refusal(attempt, scope, allowance));
         }
 
         Ok(self.authenticate_anonymous()?.with_certificate(presented.certificate))
+    }
+
+    /// A token or certificate can come with any user name, and must not earn guesses at that user's password.
+    fn vouches_for_name(&self, account: &Account, name: &str) -> bool {
+        if account.origin == AccountOrigin::StoredUser {
+            return true;
+        }
+
+        let has_backend = self.chain.iter().any(ChainEntry::can_reload);
+        self.users.user(name).is_none() && (account.username == name || !has_backend)
+    }
+
+    /// Returns the same error for a blocked address, whichever authenticator it has reached.
+    fn record_refusal(&self, attempt: Attempt<'_>, scope: Scope, allowance: Allowance) -> AuthError {
+        let rejection = self.record_wrong_guess(attempt, scope);
+
+        match allowance {
+            Allowance::FastChecks { retry_after_s } => self.too_many_failures(retry_after_s),
+            Allowance::All | Allowance::KnownClient => rejection,
+        }
     }
 
     /// Returns true if the client has no credentials, or has an unknown name and `anonymous_unknown_users` is set. A
@@ -164,27 +208,27 @@ impl Admission {
         &self,
         entry: &ChainEntry,
         presented: &PresentedCredentials<'_>,
+        allowance: Allowance,
     ) -> Result<AuthenticationResult, AuthError> {
         match &entry.backend {
             Backend::StoredUsers if self.may_be_anonymous(presented) => Ok(AuthenticationResult::NotApplicable),
-            Backend::StoredUsers => self.authenticate_stored_user(presented).await,
-            Backend::External(authenticator) => self.authenticate_externally(&**authenticator, presented).await,
+            Backend::StoredUsers => self.authenticate_stored_user(presented, allowance).await,
+            Backend::External(authenticator) => {
+                self.authenticate_externally(&**authenticator, presented, allowance).await
+            }
         }
     }
 
     async fn authenticate_stored_user(
         &self,
         presented: &PresentedCredentials<'_>,
+        allowance: Allowance,
     ) -> Result<AuthenticationResult, AuthError> {
         let username = presented.username.unwrap_or_default();
-        let password = presented.password.unwrap_or_default();
-        if username.is_empty() {
-            // Without a user name, failures are counted by client id.
-            self.check_failure_limit(presented.source, presented.client_id)?;
-        }
+        let attempt = attempt_of(presented);
 
-        let key = self.passwords.cache.credentials_key(username, password);
-        let result = self.verify(Login { key, username, password, source: presented.source }, Class::Mqtt).await?;
+        let key = self.passwords.cache.credentials_key(username, attempt.password);
+        let result = self.verify(Login { key, username, attempt, allowance }, Class::Mqtt).await?;
         if result == AuthenticationResult::Busy {
             return Ok(presented.busy("more logins need a password hash than this node has CPU for"));
         }
@@ -196,6 +240,7 @@ impl Admission {
         &self,
         authenticator: &dyn Authenticator,
         presented: &PresentedCredentials<'_>,
+        allowance: Allowance,
     ) -> Result<AuthenticationResult, AuthError> {
         let name = attempted_name(presented.username, presented.client_id);
         let failures = &self.passwords.failures;
@@ -203,9 +248,8 @@ impl Admission {
 
         // Many devices may share one address, and the failures of some must not block another's correct password. As
         // with stored users, a blocked address therefore still gets a few attempts at the database.
-        let may_try_while_blocked = is_database && failures.allows_fast_check(presented.source, name);
-        if !may_try_while_blocked {
-            self.check_failure_limit(presented.source, name)?;
+        if !is_database && let Allowance::FastChecks { retry_after_s } = allowance {
+            return Err(self.too_many_failures(retry_after_s));
         }
 
         // The connect rate does not limit those attempts, so each needs a permit.
@@ -227,10 +271,6 @@ impl Admission {
                 return Ok(AuthenticationResult::Refused);
             }
             Ok(AuthenticationResult::Accepted(_)) => self.record_success(presented.source, name),
-            Ok(AuthenticationResult::Refused) if is_database => {
-                failures.record_fast_check_miss(presented.source, name);
-                self.check_failure_limit(presented.source, name)?;
-            }
             Ok(AuthenticationResult::Refused | AuthenticationResult::Expired | AuthenticationResult::NotApplicable) => {
             }
             Ok(AuthenticationResult::Busy) => self.metrics.shed_for_service.increment(1),
@@ -238,5 +278,15 @@ impl Admission {
         }
 
         result.map_err(|_| AuthError::Unavailable)
+    }
+}
+
+fn attempt_of<'a>(presented: &PresentedCredentials<'a>) -> Attempt<'a> {
+    let name = attempted_name(presented.username, presented.client_id);
+
+    Attempt {
+        caller: Caller { source: presented.source, name, client_id: Some(presented.client_id) },
+        password: presented.password.unwrap_or_default(),
+        certificate: presented.certificate.map(|certificate| &certificate.fingerprint),
     }
 }

@@ -8,6 +8,7 @@
 
 pub(crate) mod access;
 pub(crate) mod chain;
+mod passwords;
 
 use crate::{
     accounts::UserSource,
@@ -16,26 +17,25 @@ use crate::{
         basic::Credentials,
         external_hashes::ExternalHashes,
         secret_proof,
-        stored_passwords::{FastCheck, Login, StoredPasswords},
+        stored_passwords::{Login, StoredPasswords},
         stored_tokens::StoredTokens,
         upgrade::UpgradeQueue,
         verification::LoginQueue,
     },
     gate::{access::BLOCK_RULE, chain::ChainEntry},
-    hashing::{
-        pool::HashPool,
-        queue::{Class, Purpose},
-    },
+    guess_limit::{Attempt, Caller, Scope},
+    hashing::{pool::HashPool, queue::Class},
     metrics::AdmissionMetrics,
     rate::{Share, ShareLimiter},
     verifiers::Verifiers,
 };
 use async_trait::async_trait;
-use rollcall_cluster::ClusterChange;
+use rollcall_cluster::{ClusterChange, PasswordStatus};
 use rollcall_contracts::{
     Account, AccountOrigin, AuthError, AuthenticationResult, AuthenticatorUnavailable, ClientCertificate,
-    ClientIdRules, ConnectPermission, Explanation, LeaseGate, PasswordHashing, PermissionRequest, PresentedCredentials,
-    QuotaRefusal, RateLimitedPacket, ReloadedLogin, Role, SavedLogin, SourceAddress,
+    ClientIdRules, ConnectPermission, Credential, Explanation, LeaseGate, OverlapLogin, PasswordHashing,
+    PermissionRequest, PresentedCredentials, QuotaRefusal, RateLimitedPacket, ReloadedLogin, Role, SavedLogin,
+    SourceAddress,
 };
 use rollcall_types::ClusterTime;
 use std::sync::{
@@ -229,58 +229,18 @@ impl Admission {
         self.passwords.cache.len()
     }
 
-    /// Verifies a user name and password by the cache, the user's verifier or the slow password hash, in that order.
-    /// `class` selects the queue in which the login waits if it needs the slow hash.
-    pub(crate) async fn verify(&self, login: Login<'_>, class: Class) -> Result<AuthenticationResult, AuthError> {
-        let Login { key, username, password, source } = login;
-        if let Some(account) = self.passwords.cached(&key) {
-            // A successful login queues two background jobs, if needed: create the user's verifier, and convert an
-            // imported password hash to the native format. A full queue drops a job, so each cache hit offers both
-            // again.
-            if let Some(hash) = self.passwords.cache.get(&key, |entry| Arc::clone(&entry.password_hash)) {
-                self.passwords.verifiers.offer_if_missing(username, password, &hash);
-                self.passwords.upgrades.offer(username, password, &hash);
-            }
-            return Ok(AuthenticationResult::Accepted(account));
-        }
-
-        // Until this node has caught up with the stored users, it cannot tell whether a password is wrong.
-        if !self.users.is_available() {
-            self.metrics.auth_unavailable.increment(1);
-            return Err(AuthError::Unavailable);
-        }
-
-        // Try the user's verifier. If it rejects the password or the user is unknown, a decoy hash is still computed,
-        // so that the response time does not reveal which users exist.
-        let stored_user = self.passwords.read_user(username);
-        let hash_purpose = match stored_user.as_ref().map(|stored_user| self.passwords.check_fast(login, stored_user)) {
-            Some(FastCheck::Correct(account)) => return Ok(AuthenticationResult::Accepted(account)),
-            Some(FastCheck::NeedsHash) => Purpose::Needed,
-            Some(FastCheck::Wrong) | None => Purpose::Decoy,
-        };
-
-        self.check_failure_limit(source, username)?;
-
-        // Boxed, because every CONNECT and HTTP request would otherwise allocate this rarely used state.
-        let result = Box::pin(self.logins.verify(login, stored_user, class, hash_purpose)).await;
-        if result == AuthenticationResult::Busy {
-            // The hash queue is overloaded. If the source address has reached the failure limit during the wait, report
-            // that error instead of `Busy`.
-            self.check_failure_limit(source, username)?;
-            self.metrics.shed_for_hashing.increment(1);
-        }
-        Ok(result)
-    }
-
     /// Fails if authentication as the user `name` is blocked for this address, after too many failed attempts.
     pub(crate) fn check_failure_limit(&self, source: SourceAddress, name: &str) -> Result<(), AuthError> {
-        match self.passwords.failures.retry_after_s(source, name) {
-            None => Ok(()),
-            Some(retry_after_s) => {
-                self.metrics.limited_auth_failures.increment(1);
-                Err(AuthError::TooManyFailures { retry_after_s })
-            }
-        }
+        self.reject_if_waiting(self.passwords.failures.retry_after_s(source, name))
+    }
+
+    pub(crate) fn reject_if_waiting(&self, retry_after_s: Option<u32>) -> Result<(), AuthError> {
+        retry_after_s.map_or(Ok(()), |retry_after_s| Err(self.too_many_failures(retry_after_s)))
+    }
+
+    fn too_many_failures(&self, retry_after_s: u32) -> AuthError {
+        self.metrics.limited_auth_failures.increment(1);
+        AuthError::TooManyFailures { retry_after_s }
     }
 
     /// Counts a failed authentication toward the failure limit, and returns the error for the caller.
@@ -319,7 +279,7 @@ impl Admission {
 #[async_trait]
 impl rollcall_contracts::Admission for Admission {
     fn cached_basic(&self, authorization: &[u8]) -> Option<Arc<Account>> {
-        self.passwords.cached(&self.passwords.cache.header_key(authorization))
+        self.passwords.cached_current(&self.passwords.cache.header_key(authorization))
     }
 
     async fn authenticate_basic(
@@ -350,15 +310,18 @@ impl rollcall_contracts::Admission for Admission {
             return Err(self.record_rejection(source, NO_NAME));
         };
 
-        let cache_key = self.passwords.cache.header_key(header);
-        let login =
-            Login { key: cache_key, username: credentials.username(), password: credentials.password(), source };
+        let username = credentials.username();
+        let caller = Caller { source, name: username, client_id: None };
+        let attempt = Attempt { caller, password: credentials.password(), certificate: None };
+        let allowance = self.admit_attempt(attempt)?;
+
+        let login = Login { key: self.passwords.cache.header_key(header), username, attempt, allowance };
         match self.verify(login, Class::Http).await? {
             AuthenticationResult::Accepted(account) => Ok(account),
             AuthenticationResult::Expired => Err(self.record_expiry()),
             AuthenticationResult::Busy => Err(AuthError::Busy),
             AuthenticationResult::Refused | AuthenticationResult::NotApplicable => {
-                Err(self.record_rejection(source, credentials.username()))
+                Err(self.record_wrong_guess(attempt, Scope::AnyClient))
             }
         }
     }
@@ -476,6 +439,25 @@ impl rollcall_contracts::Admission for Admission {
         !self.is_deleted(account)
     }
 
+    fn is_credential_replaced(&self, account: &Account) -> bool {
+        match account.credential {
+            Some(Credential::Password(_)) => self.password_status(account) == Some(PasswordStatus::Replaced),
+            Some(Credential::SigningKey(tag)) => self.chain.iter().any(|entry| entry.is_key_withdrawn(tag)),
+            // Only its partition knows the keys of a device, so the broker checks them.
+            Some(Credential::DeviceKey(_)) | None => false,
+        }
+    }
+
+    fn has_previous_password(&self, account: &Account) -> bool {
+        self.password_status(account) == Some(PasswordStatus::Previous)
+    }
+
+    fn overlap_logins(&self, username: &str) -> Vec<OverlapLogin> {
+        let previous = self.passwords.valid_passwords(username).and_then(|passwords| passwords.with_previous());
+
+        previous.map(|(_, id)| self.passwords.overlap_logins.of(username, id.number)).unwrap_or_default()
+    }
+
     fn is_certificate_blocked(&self, certificate: &ClientCertificate) -> bool {
         !self.config.conformance && self.users.is_certificate_blocked(certificate)
     }
@@ -534,7 +516,19 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     fn is_blocked(&self, source: SourceAddress, name: &str) -> bool {
-        !self.config.conformance && self.passwords.failures.retry_after_s(source, name).is_some()
+        let has_failed_too_often = self.passwords.failures.retry_after_s(source, name).is_some();
+
+        !self.config.conformance && (has_failed_too_often || self.is_guessed(source, name))
+    }
+
+    fn is_guessed(&self, source: SourceAddress, name: &str) -> bool {
+        self.passwords.failures.guess_retry_after_s(source, name).is_some()
+    }
+
+    fn is_exchange_blocked(&self, source: SourceAddress, name: &str, client_id: &str) -> bool {
+        let caller = Caller { source, name, client_id: Some(client_id) };
+
+        !self.config.conformance && self.passwords.guesses.exchange_retry_after_s(caller).is_some()
     }
 
     fn record_failure(&self, source: SourceAddress) {

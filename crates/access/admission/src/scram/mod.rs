@@ -8,15 +8,15 @@
 mod messages;
 
 use crate::scram_keys::{ITERATIONS, SALT_BYTES, hmac};
-use crate::{Admission, accounts::contract_role, metrics::AuthenticatorMetrics};
+use crate::{Admission, accounts::contract_role, guess_limit::Caller, metrics::AuthenticatorMetrics};
 use async_trait::async_trait;
 use messages::{ClientFinal, ClientFirst};
 use metrics::{Counter, counter, describe_counter};
 use rand::Rng;
-use rollcall_cluster::{SCRAM_KEY_BYTES, ScramKeys};
+use rollcall_cluster::{PasswordId, SCRAM_KEY_BYTES, ScramKeys};
 use rollcall_contracts::{
-    Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator,
-    attempted_name,
+    Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, Credential,
+    EnhancedAuthenticator, attempted_name,
 };
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
@@ -64,8 +64,8 @@ enum ExpectedMessage {
 /// The state needed to verify the client-final message.
 struct Challenge {
     username: String,
-    /// The user's SCRAM keys, or `None` if the user is unknown or has none. Authentication then always fails.
-    keys: Option<ScramKeys>,
+    /// The keys of the user's valid passwords. Without any, authentication always fails.
+    keys: Vec<ScramKeys>,
     gs2_header: String,
     nonce: String,
     /// The client-first (bare) and server-first messages, which form the start of the signed `AuthMessage`.
@@ -135,6 +135,37 @@ fn dummy_salt(cluster_id: &str, username: &str) -> Vec<u8> {
     hmac(&key, username.as_bytes())[..SALT_BYTES].to_vec()
 }
 
+/// The keys of one valid password.
+struct ValidKeys {
+    keys: ScramKeys,
+    id: PasswordId,
+    is_previous: bool,
+}
+
+/// Returns the keys of the current password first.
+fn valid_keys(admission: &Admission, username: &str) -> Vec<ValidKeys> {
+    // In this order, a concurrent change pairs new keys with the old id, and the connection is then closed.
+    let Some(passwords) = admission.passwords.valid_passwords(username) else { return Vec::new() };
+    let current = admission.users.scram_keys(username);
+
+    let mut valid =
+        Vec::from_iter(current.map(|keys| ValidKeys { keys, id: passwords.current_id(), is_previous: false }));
+    if let Some((_, id)) = passwords.with_previous()
+        && let Some(keys) = passwords.previous.and_then(|(previous, _)| previous.scram_keys)
+    {
+        valid.push(ValidKeys { keys, id, is_previous: true });
+    }
+
+    valid
+}
+
+fn is_proof_of(keys: &ScramKeys, signed: &str, proof: &[u8]) -> bool {
+    let mut client_key = hmac(&keys.stored_key, signed.as_bytes());
+    client_key.iter_mut().zip(proof).for_each(|(byte, proof)| *byte ^= proof);
+
+    Sha256::digest(client_key).as_slice().ct_eq(&keys.stored_key).into()
+}
+
 impl Drop for Exchange {
     fn drop(&mut self) {
         if let ExpectedMessage::Final(_) = self.expected {
@@ -144,7 +175,18 @@ impl Drop for Exchange {
 }
 
 impl Exchange {
+    fn caller(&self) -> Caller<'_> {
+        Caller { source: self.client.source, name: &self.name, client_id: Some(&self.client.client_id) }
+    }
+
+    fn check_limit(&self) -> Result<(), AuthError> {
+        let admission = &self.shared.admission;
+
+        admission.reject_if_waiting(admission.passwords.guesses.exchange_retry_after_s(self.caller()))
+    }
+
     fn record_rejection(&self) -> AuthError {
+        self.shared.admission.passwords.guesses.record_failed_exchange(self.caller());
         self.shared.admission.record_rejection(self.client.source, &self.name)
     }
 
@@ -154,17 +196,16 @@ impl Exchange {
             self.name.clone_from(&first.username);
         }
 
-        let admission = &self.shared.admission;
-        admission.check_failure_limit(self.client.source, &self.name)?;
+        self.check_limit()?;
 
+        let admission = &self.shared.admission;
         if !admission.users.is_available() {
             return Err(AuthError::Unavailable);
         }
 
         let first = first.ok_or_else(|| self.record_rejection())?;
-        let user = admission.users.user(&first.username);
-        let keys = user.as_ref().and_then(|user| admission.users.scram_keys(&user.username));
-        if user.is_some() && keys.is_none() {
+        let keys: Vec<ScramKeys> = valid_keys(admission, &first.username).into_iter().map(|valid| valid.keys).collect();
+        if keys.is_empty() && admission.users.user(&first.username).is_some() {
             self.shared.without_keys.increment(1);
             tracing::warn!(
                 "a user without SCRAM-SHA-256 keys tried to authenticate with SCRAM: set the user's password \
@@ -176,7 +217,7 @@ impl Exchange {
         rand::rng().fill_bytes(&mut random);
 
         let nonce = first.nonce.clone() + &messages::base64(&random);
-        let (salt, iterations) = match &keys {
+        let (salt, iterations) = match keys.first() {
             Some(keys) => (keys.salt.clone(), keys.iterations),
             None => (dummy_salt(&admission.users.cluster_id(), &first.username), ITERATIONS),
         };
@@ -190,6 +231,9 @@ impl Exchange {
     }
 
     fn handle_client_final(&self, challenge: &Challenge, text: &str) -> Result<AuthenticationStep, AuthError> {
+        // A guesser could otherwise collect challenges, and answer them all after it has reached the limit.
+        self.check_limit()?;
+
         let last = ClientFinal::parse(text).ok_or_else(|| self.record_rejection())?;
         if last.gs2_header != challenge.gs2_header.as_bytes() || last.nonce != challenge.nonce {
             return Err(self.record_rejection());
@@ -198,41 +242,42 @@ impl Exchange {
         let signed = format!("{},{}", challenge.auth_message_prefix, last.without_proof);
 
         // Use dummy keys for a user without keys, so that verification takes the same time.
-        let nobody = || ScramKeys {
+        let dummy = ScramKeys {
             salt: Vec::new(),
             iterations: 0,
             stored_key: self.shared.dummy_key,
             server_key: self.shared.dummy_key,
         };
-        let keys = challenge.keys.clone().unwrap_or_else(nobody);
-        let mut client_key = hmac(&keys.stored_key, signed.as_bytes());
-        client_key.iter_mut().zip(last.proof).for_each(|(byte, proof)| *byte ^= proof);
-
-        let is_right: bool = Sha256::digest(client_key).as_slice().ct_eq(&keys.stored_key).into();
-        let admission = &self.shared.admission;
+        let candidates = if challenge.keys.is_empty() { std::slice::from_ref(&dummy) } else { &challenge.keys };
+        let proven = candidates.iter().find(|keys| is_proof_of(keys, &signed, &last.proof));
 
         // Read when this user name was last deleted before reading the user, so that a concurrent deletion invalidates
         // the result.
+        let admission = &self.shared.admission;
         let created_after = admission.users.last_deletion(&challenge.username);
 
         // The password may have been changed, or the user deleted, since the challenge.
-        let present = admission.users.scram_keys(&challenge.username).filter(|present| *present == keys);
-        let user = present.and_then(|_| admission.users.user(&challenge.username));
-        match user.filter(|_| is_right && challenge.keys.is_some()) {
-            Some(user) => {
-                self.shared.metrics.accepted.increment(1);
-                admission.record_success(self.client.source, &self.name);
+        let valid = valid_keys(admission, &challenge.username).into_iter().find(|valid| Some(&valid.keys) == proven);
+        let (Some(valid), Some(user)) = (valid, admission.users.user(&challenge.username)) else {
+            return Err(self.record_rejection());
+        };
 
-                let proof = hmac(&keys.server_key, signed.as_bytes());
-                let account =
-                    Account { created_after, ..Account::stored_user(user.username, contract_role(user.role)) };
-                let data = format!("v={}", messages::base64(&proof)).into_bytes();
-                Ok(AuthenticationStep::Success(
-                    Arc::new(account).with_certificate(self.client.certificate.as_ref()),
-                    data,
-                ))
-            }
-            None => Err(self.record_rejection()),
+        let caller = self.caller();
+        self.shared.metrics.accepted.increment(1);
+        admission.record_success(caller.source, caller.name);
+        admission.passwords.guesses.record_login(caller);
+        if valid.is_previous {
+            admission.passwords.overlap_logins.record(&user.username, valid.id.number, caller.client_id, caller.source);
         }
+
+        let account = Account {
+            created_after,
+            credential: Some(Credential::Password(valid.id)),
+            ..Account::stored_user(user.username, contract_role(user.role))
+        };
+        let proof = hmac(&valid.keys.server_key, signed.as_bytes());
+        let data = format!("v={}", messages::base64(&proof)).into_bytes();
+
+        Ok(AuthenticationStep::Success(Arc::new(account).with_certificate(self.client.certificate.as_ref()), data))
     }
 }

@@ -31,8 +31,8 @@ pub struct Verifiers {
     started: Instant,
     users: Arc<dyn UserSource>,
     key: RwLock<Option<VerifierKey>>,
-    /// Verified passwords that have no stored verifier yet, by user name.
-    pending: Mutex<BTreeMap<String, (PasswordHash, PasswordDigest)>>,
+    /// Verified passwords that have no stored verifier yet, by user name and hash.
+    pending: Mutex<BTreeMap<(String, String), PasswordDigest>>,
     new_passwords: Mutex<VecDeque<(PasswordHash, PasswordDigest)>>,
     changed: Notify,
     external: ExternalVerifiers,
@@ -117,9 +117,9 @@ impl Verifiers {
         let key = self.key()?;
         let verifiers: Vec<_> = std::iter::from_fn(|| self.pending.lock().pop_first())
             .take(BATCH_MAX)
-            .map(|(username, (password_hash, digest))| UserVerifier {
+            .map(|((username, hash), digest)| UserVerifier {
                 username,
-                password_hash,
+                password_hash: PasswordHash(hash),
                 verifier: key.verifier(digest),
             })
             .collect();
@@ -163,10 +163,10 @@ impl Verifiers {
         self.key().is_some_and(|key| self.external.merge(&key, response, cursor))
     }
 
-    fn enqueue(&self, username: &str, entry: (PasswordHash, PasswordDigest)) {
+    fn enqueue(&self, username: &str, (hash, digest): (PasswordHash, PasswordDigest)) {
         let mut pending = self.pending.lock();
         if pending.len() < PENDING_MAX {
-            pending.insert(username.to_owned(), entry);
+            pending.insert((username.to_owned(), hash.0), digest);
             self.changed.notify_waiters();
         }
     }

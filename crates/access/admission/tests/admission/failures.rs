@@ -18,8 +18,8 @@ fn too_many(outcome: Result<(), AuthError>) -> bool {
 #[tokio::test]
 async fn repeated_login_failures_are_throttled_without_hashing() {
     let (_, admission) = admission(AdmissionConfig { auth_failures_per_minute: 2, ..AdmissionConfig::default() });
-    for _ in 0..2 {
-        assert_eq!(attempt(&admission, "wrong", "192.0.2.1").await, Err(AuthError::Rejected));
+    for password in ["wrong", "also wrong"] {
+        assert_eq!(attempt(&admission, password, "192.0.2.1").await, Err(AuthError::Rejected));
     }
     for password in ["wrong", "secret0"] {
         assert!(too_many(attempt(&admission, password, "192.0.2.1").await));
@@ -29,9 +29,9 @@ async fn repeated_login_failures_are_throttled_without_hashing() {
     assert!(matches!(malformed().await, Err(AuthError::TooManyFailures { .. })));
     assert_eq!(admission.password_hashes(), 2);
 
-    // Others are not concerned, and neither are credentials that were verified before.
+    // Others are not concerned, and their login does not help the guesser.
     assert_eq!(attempt(&admission, "secret0", "192.0.2.2").await, Ok(()));
-    assert_eq!(attempt(&admission, "secret0", "192.0.2.1").await, Ok(()));
+    assert!(too_many(attempt(&admission, "secret0", "192.0.2.1").await));
     assert!(too_many(attempt(&admission, "wrong", "192.0.2.1").await));
 }
 

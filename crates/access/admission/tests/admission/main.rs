@@ -7,6 +7,7 @@ mod chain;
 mod credentials;
 mod failures;
 mod foreign_hashes;
+mod guessing;
 mod overload;
 mod permissions;
 mod quota_cost;

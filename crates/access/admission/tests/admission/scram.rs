@@ -185,3 +185,34 @@ async fn scram_reports_throttling_and_an_unavailable_user_store() {
     let step = begin(&scram).step(b"n,,n=user0,r=abc").await;
     assert_eq!(step, AuthenticationStep::Refused(AuthError::Unavailable));
 }
+
+fn begin_as(scram: &ScramSha256, client_id: &str) -> Box<dyn AuthenticationExchange> {
+    scram.begin(AuthenticatingClient { client_id: client_id.into(), username: None, source: HERE, certificate: None })
+}
+
+async fn succeeds_as(scram: &ScramSha256, client_id: &str, password: &str) -> bool {
+    let mut exchange = begin_as(scram, client_id);
+    let AuthenticationStep::Continue(challenge) = exchange.step(b"n,,n=user0,r=abc").await else { return false };
+    let (answer, _) = answer("user0", password, &String::from_utf8(challenge).unwrap());
+
+    matches!(exchange.step(answer.as_bytes()).await, AuthenticationStep::Success(..))
+}
+
+#[tokio::test]
+async fn a_failing_neighbour_blocks_only_itself_and_a_guesser_only_new_clients() {
+    let (_, _, scram) = world(AdmissionConfig { auth_failures_per_minute: 2, ..AdmissionConfig::default() });
+    let mut collected = begin_as(&scram, "guesser-1");
+    let (late_answer, _) = answer("user0", "secret0", &challenge(&mut *collected, "user0").await);
+
+    for _ in 0..5 {
+        assert!(!succeeds_as(&scram, "neighbour", "outdated").await);
+    }
+    assert!(succeeds_as(&scram, "device", "secret0").await);
+
+    assert!(!succeeds_as(&scram, "guesser-2", "guess").await);
+    assert!(!succeeds_as(&scram, "guesser-3", "secret0").await);
+    assert!(succeeds_as(&scram, "device", "secret0").await);
+
+    let late = collected.step(late_answer.as_bytes()).await;
+    assert!(matches!(late, AuthenticationStep::Refused(AuthError::TooManyFailures { .. })), "{late:?}");
+}

@@ -3,7 +3,7 @@
 use rollcall_admission::{Admission, AdmissionConfig, UserSource, VerifierSecrets, hash_password};
 use rollcall_cluster::{
     ApiToken, BlockRule, ClusterState, CompiledBlockRules, CompiledPolicies, Effect, PasswordVerifier, Policy, Role,
-    ScramKeys, User, VerifierChange, VerifierKeyId,
+    ScramKeys, User, UserPasswords, VerifierChange, VerifierKeyId,
 };
 use rollcall_contracts::{Account, Admission as _, AuthError, PresentedCredentials};
 use rollcall_types::ClusterTime;
@@ -162,6 +162,10 @@ impl UserSource for Users {
 
     fn user(&self, username: &str) -> Option<User> {
         self.users.lock().unwrap().get(username).cloned()
+    }
+
+    fn passwords(&self, username: &str) -> Option<UserPasswords> {
+        Some(UserPasswords { user: self.user(username)?, number: 0, previous: None })
     }
 
     fn verifier(&self, key: &VerifierKeyId, user: &User) -> Option<PasswordVerifier> {

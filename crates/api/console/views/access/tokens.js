@@ -87,7 +87,7 @@ export function Tokens() {
                 ({ id }) =>
                   html`<${DeleteButton} path="tokens/${
                     segment(id)
-                  }" what="token ${id}" effect="Calls with this token fail from now on." />`,
+                  }" what="token ${id}" effect="Calls with this token, and with the tokens that were created with it, fail from now on." />`,
                 "actions",
               ],
             ],

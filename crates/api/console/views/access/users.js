@@ -9,7 +9,7 @@ import { replaceInAllTabs } from "../../api/tabs.js";
 import { href } from "../../router.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
-import { NONE, plural, words } from "../../ui/format.js";
+import { NONE, number, plural, time, words } from "../../ui/format.js";
 import { badge, Button, Card, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable, table } from "../../ui/table.js";
@@ -33,6 +33,21 @@ const ALLOW_WEAK_FIELD = {
   hint: "For a deployed device whose password cannot be changed.",
 };
 
+/** @type {Field} */
+const OVERLAP_FIELD = {
+  name: "overlap_s",
+  label: "Old password ends",
+  type: "select",
+  options: [
+    ["", "At once"],
+    ["3600", "In 1 hour"],
+    ["86400", "In 1 day"],
+    ["604800", "In 7 days"],
+    ["2592000", "In 30 days"],
+  ],
+  hint: "Its connections close then. Ending it at once also revokes the API tokens that the user has created.",
+};
+
 /** @type {Field[]} */
 const FILTERS = [
   { name: "search", label: "Name contains" },
@@ -46,12 +61,13 @@ export function changeOwnPassword({ name, role }) {
     fields: [
       { name: "password", label: "New password", type: "password", required: true, hint: PASSWORD_HINT },
       { name: "repeated", label: "Repeat the password", type: "password", required: true },
+      OVERLAP_FIELD,
     ],
-    async submit({ password, repeated }) {
+    async submit({ password, repeated, overlap_s }) {
       if (password !== repeated) throw new Error("The passwords differ.");
       await request(`users/${segment(name ?? "")}/password`, {
         method: "PUT",
-        body: { password, reject_weak_password: true },
+        body: { password, overlap_s: Number(overlap_s) || undefined, reject_weak_password: true },
       });
       replaceInAllTabs({ ...passwordCredential(name ?? "", password), role });
       return "Changed your password.";
@@ -63,7 +79,7 @@ export function changeOwnPassword({ name, role }) {
 function edit(user) {
   showForm({
     title: user ? `Edit user ${user.username}` : "Create user",
-    fields: ({ role }) => [
+    fields: ({ role, password }) => [
       { name: "username", label: "User name", required: true, disabled: Boolean(user) },
       {
         name: "password",
@@ -72,15 +88,16 @@ function edit(user) {
         required: !user,
         hint: user ? `${PASSWORD_HINT} Leave empty to keep the password.` : PASSWORD_HINT,
       },
+      ...(user && password ? [OVERLAP_FIELD] : []),
       { name: "role", label: "Role", type: "select", options: ROLES, hint: ROLE_HINTS[role] },
       ...(role === "client" ? [ALLOW_WEAK_FIELD] : []),
     ],
     initial: user ?? { role: "client" },
-    async submit({ username, password, role, allow_weak }) {
+    async submit({ username, password, role, allow_weak, overlap_s }) {
       const body = { role, password: password || undefined, reject_weak_password: !(allow_weak && role === "client") };
       await request(`users/${segment(username)}`, {
         method: "PUT",
-        body,
+        body: { ...body, overlap_s: (password && Number(overlap_s)) || undefined },
         headers: user ? { "If-Match": "*" } : CREATE_ONLY,
       });
       if (username === session.value.credential?.name) {
@@ -90,6 +107,44 @@ function edit(user) {
       return `Saved user ${username}.`;
     },
   });
+}
+
+/** @param {{ username: string }} props */
+function OverlapUsage({ username }) {
+  return whenLoaded(useQuery(`users/${segment(username)}/previous-password`), (usage) => html`
+    <p>It is valid until ${time(usage.ends_at)}. Open connections with it: ${number(usage.connections)}.</p>
+    <p>${usage.client_ids.join(", ")}${usage.next && ", …"}</p>
+    ${usage.missing_nodes.length > 0 && html`<p>No response from ${usage.missing_nodes.join(", ")}.</p>`}
+    ${
+      table(usage.logins, {
+        label: "Last logins with the previous password",
+        empty: "No client has logged in with it since the change.",
+        columns: [
+          ["Last login", ({ at }) => time(at)],
+          ["Client", ({ client_id }) => client_id ?? "HTTP"],
+          ["Address", ({ address }) => address],
+        ],
+      })
+    }`);
+}
+
+/** @param {Api.User} user */
+function overlapButton({ username, overlap_ends_at }) {
+  if (!overlap_ends_at) return NONE;
+
+  const show = () =>
+    showForm({
+      title: `Previous password of ${username}`,
+      footer: () => html`<${OverlapUsage} username=${username} />`,
+      label: "End it now",
+      danger: true,
+      async submit() {
+        await request(`users/${segment(username)}/previous-password`, { method: "DELETE" });
+        return `Ended the previous password of ${username}.`;
+      },
+    });
+
+  return html`<${Button} needs="admin" onClick=${show}>Valid until ${time(overlap_ends_at)}<//>`;
 }
 
 /** @param {Route} route */
@@ -113,6 +168,7 @@ export function Users({ params }) {
                 (user) => html`<a href=${href("clients", "", { username: user.username })}>${user.username}</a>`,
               ],
               ["Role", (user) => user.role],
+              ["Previous password", overlapButton],
               [
                 "Actions",
                 (user) => html`

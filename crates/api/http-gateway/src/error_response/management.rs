@@ -114,6 +114,12 @@ impl Problem {
         "this rule would block your own user or address; add it to excludes, or send the request as another \
          user or from another address",
     );
+    pub const OVERLAP_IN_PROGRESS: Problem = Problem::new(
+        StatusCode::CONFLICT,
+        "overlap_in_progress",
+        "the user's previous password is still valid; end that with `rollcall users end-overlap` first, or omit the \
+         overlap to end both passwords",
+    );
     pub const LAST_ADMIN: Problem = Problem::new(
         StatusCode::CONFLICT,
         "last_admin",

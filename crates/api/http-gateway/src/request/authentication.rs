@@ -4,7 +4,7 @@ use crate::{
     config::Dependencies,
     error_response::Problem,
     in_runtime::InRuntime,
-    request::{bearer, client_certificate::PeerCertificate, parameters::query_client_id},
+    request::{bearer, client_certificate::PeerCertificate, last_login::LastLogin, parameters::query_client_id},
     route::Route,
 };
 use actix_http::{
@@ -80,7 +80,8 @@ pub async fn authenticate(deps: &Dependencies, request: &Request) -> Result<Arc<
         return Err(Problem::from(AuthError::Rejected).with_detail("a page of another origin cannot write with a JWT"));
     }
 
-    authenticate_credentials(deps, authorization, certificate, client_id.as_ref(), source_address(request)).await
+    let source = source_address(request);
+    authenticate_credentials(deps, authorization, certificate, client_id.as_ref(), source, request.conn_data()).await
 }
 
 /// Returns true if a block rule matches this user or source address.
@@ -107,6 +108,7 @@ pub(crate) struct Credentials {
     authorization: Option<HeaderValue>,
     certificate: Option<Arc<PeerCertificate>>,
     client_id: Option<ClientId>,
+    last_login: LastLogin,
     pub(crate) source: SourceAddress,
 }
 
@@ -116,6 +118,7 @@ impl Credentials {
             authorization: authorization(request).cloned(),
             certificate: certificate(request).cloned(),
             client_id: requested_client_id(request),
+            last_login: request.conn_data().cloned().unwrap_or_default(),
             source: source_address(request),
         }
     }
@@ -127,7 +130,10 @@ impl Credentials {
     /// Authenticates the stored credentials.
     pub(crate) async fn authenticate(&self, deps: &Dependencies) -> Result<Arc<Account>, Problem> {
         let authorization = self.authorization.as_ref().map(HeaderValue::as_bytes);
-        authenticate_credentials(deps, authorization, self.certificate.as_deref(), self.client_id.as_ref(), self.source)
+        let certificate = self.certificate.as_deref();
+        let last_login = Some(&self.last_login);
+
+        authenticate_credentials(deps, authorization, certificate, self.client_id.as_ref(), self.source, last_login)
             .await
     }
 }
@@ -140,6 +146,7 @@ async fn authenticate_credentials(
     certificate: Option<&PeerCertificate>,
     client_id: Option<&ClientId>,
     source: SourceAddress,
+    last_login: Option<&LastLogin>,
 ) -> Result<Arc<Account>, Problem> {
     let mut accepted_certificate = None;
     if let Some(certificate) = certificate {
@@ -161,16 +168,35 @@ async fn authenticate_credentials(
         && is_bearer(value)
     {
         bearer::authenticate(deps, value, source).await?
-    } else if let Some(account) = authorization.and_then(|value| deps.admission.cached_basic(value)) {
+    } else if let Some(account) = authorization.and_then(|value| cached_login(deps, value, source, last_login)) {
         account
     } else {
         // The password is not cached and may need a slow hash, or the request has no credentials and is anonymous.
         let future = pin!(deps.admission.authenticate_basic(authorization, source));
-        InRuntime { runtime: &deps.runtime, future }.await?
+        let account = InRuntime { runtime: &deps.runtime, future }.await?;
+        last_login.inspect(|last| last.record(&account));
+        account
     };
 
     // Policies can refer to the certificate's fields, even if the header has identified the user.
     Ok(account.with_certificate(accepted_certificate))
+}
+
+/// Returns the user of a cached password. A guesser must not learn from the cache which password is right.
+fn cached_login(
+    deps: &Dependencies,
+    authorization: &[u8],
+    source: SourceAddress,
+    last_login: Option<&LastLogin>,
+) -> Option<Arc<Account>> {
+    let cached = deps.admission.cached_basic(authorization);
+    if last_login.is_some_and(|last| last.confirm(cached.as_ref())) {
+        return cached;
+    }
+
+    let account = cached.filter(|account| !deps.admission.is_guessed(source, &account.username))?;
+    last_login.inspect(|last| last.record(&account));
+    Some(account)
 }
 
 /// Converts the error of a certificate check, and gives a rejection a text that is about certificates.

@@ -8,6 +8,7 @@ pub(crate) mod client_certificate;
 pub mod client_id_path;
 pub(crate) mod connection_number;
 pub(crate) mod cursor;
+pub(crate) mod last_login;
 pub mod parameters;
 pub(crate) mod proxies;
 pub mod route_access;

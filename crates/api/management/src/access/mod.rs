@@ -11,6 +11,7 @@ pub(crate) mod login_refresh;
 pub(crate) mod policies;
 pub(crate) mod policy_changes;
 pub(crate) mod policy_import;
+pub(crate) mod previous_password;
 pub(crate) mod revocation_lists;
 pub(crate) mod tokens;
 pub(crate) mod user_changes;

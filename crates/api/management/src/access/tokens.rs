@@ -13,7 +13,7 @@ use rollcall_cluster::{
     ApiToken, ClusterState, Condition, FLEET_KIND, ManagedChange, ResourceKey, Restriction, Scope, SignIn,
     TOKEN_REMARK_BYTES_MAX,
 };
-use rollcall_contracts::Role;
+use rollcall_contracts::{AccountOrigin, AuthError, Role};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use std::sync::Arc;
 
@@ -137,7 +137,29 @@ pub(crate) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Resp
 
     let shown = call.read_state(|state| view(state, &token))?;
     call.submit_change(Condition::Absent, ManagedChange::AddToken(Box::new(token))).await?;
+
+    // A revocation that was committed after the authentication has missed this token. Its secret is never shown.
+    if is_caller_revoked(call)? {
+        call.submit_change(Condition::Always, ManagedChange::DeleteToken { id: shown.id }).await?;
+        return Err(AuthError::Rejected.into());
+    }
+
     Ok(json(StatusCode::CREATED, &api::Issued { token: issued.plaintext, shown }))
+}
+
+fn is_caller_revoked(call: &Call<'_>) -> Result<bool, Problem> {
+    let account = call.caller.account();
+    if call.deps.admission.is_deleted(account) || call.deps.admission.is_credential_replaced(account) {
+        return Ok(true);
+    }
+
+    call.read_state(|state| match &account.api_token {
+        Some(token) => !state.access().tokens().contains_key(&token.id),
+        None if account.origin == AccountOrigin::StoredUser => {
+            state.user(&account.username).is_some_and(|user| user.role != rollcall_cluster::Role::Admin)
+        }
+        None => false,
+    })
 }
 
 async fn checked_restriction(
@@ -167,7 +189,7 @@ async fn checked_restriction(
     Ok(restriction)
 }
 
-/// Deletes an API token.
+/// Deletes an API token, and the tokens that were created with it.
 #[utoipa::path(
     delete,
     path = "/api/v1/tokens/{id}",

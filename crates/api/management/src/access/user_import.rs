@@ -1,9 +1,10 @@
 //! The endpoint that imports users in batches, with clear passwords or the hashes of another broker.
 
-use super::user_changes::{check_password_length, hash_password, user_problem};
+use super::user_changes::{check_password_length, current_hash, hash_password, user_problem};
 use crate::{call::Call, caller::refusal_problem, json_body::import_body, sso_names::reject_reserved};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use rollcall_api_model as api;
 use rollcall_cluster::{
     ClusterOutcome, ClusterState, Condition, ManagedChange, PasswordHash, Role, User, UserCredentials, UserImport,
@@ -30,7 +31,7 @@ struct Candidate {
 
 enum Secret {
     Clear(String),
-    /// The stored form of a foreign hash.
+    /// The stored form of a hash.
     Hashed(String),
 }
 
@@ -49,6 +50,10 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     }
 
     let (mut report, mut candidates) = validate_all(users);
+    if replace {
+        try_join_all(candidates.iter_mut().map(|candidate| candidate.keep_current_hash(call))).await?;
+    }
+
     let plans = call.read_state(|state| {
         candidates.retain(|candidate| {
             let Err(problem) = reject_reserved(state, &candidate.username) else { return true };
@@ -147,6 +152,17 @@ async fn store(
 }
 
 impl Candidate {
+    /// A client whose password is imported again stays unchanged, and connected.
+    async fn keep_current_hash(&mut self, call: &Call<'_>) -> Result<(), Problem> {
+        if let Secret::Clear(password) = &self.secret
+            && let Some(hash) = current_hash(call, &self.username, password).await?
+        {
+            self.secret = Secret::Hashed(hash);
+        }
+
+        Ok(())
+    }
+
     fn plan(&self, state: &ClusterState, replace: bool) -> UserImportResult {
         let hash = match &self.secret {
             Secret::Hashed(hash) => Some(hash.as_str()),

@@ -1,5 +1,6 @@
 //! The endpoint that lists, searches and counts users.
 
+use super::previous_password::overlap_end;
 use crate::call::Call;
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
@@ -56,13 +57,24 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
 
     scan(call, &filter, parameters.get("after").unwrap_or_default(), |user| {
         if page.users.len() < limit {
-            page.users.push(api::User { username: user.username.clone(), role: user.role.into() });
+            page.users.push(api::User {
+                username: user.username.clone(),
+                role: user.role.into(),
+                overlap_ends_at: None,
+            });
         } else {
             page.next = page.users.last().map(|last| last.username.clone());
         }
         page.next.is_none()
     })
     .await?;
+
+    let now = call.deps.access.now();
+    call.read_state(|state| {
+        for user in &mut page.users {
+            user.overlap_ends_at = overlap_end(state, &user.username, now);
+        }
+    })?;
 
     Ok(json(StatusCode::OK, &page))
 }

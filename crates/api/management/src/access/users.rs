@@ -1,6 +1,6 @@
 //! Endpoints for users and their roles. Responses never contain passwords or password hashes.
 
-use super::user_changes;
+use super::{previous_password::overlap_end, user_changes};
 use crate::{call::Call, condition, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -28,17 +28,18 @@ fn object_response(
     status: StatusCode,
     name: &str,
 ) -> Result<Response<Bytes>, Problem> {
+    let now = call.deps.access.now();
     let found = call.read_state(|state| {
         let scram = state.access().scram_keys(name).is_some();
-        state.user(name).map(|user| (user.tag(), user.role, scram))
+        state.user(name).map(|user| (user.tag(), user.role, scram, overlap_end(state, name, now)))
     })?;
 
-    let (tag, role, scram) = found.ok_or(Problem::NO_SUCH_USER)?;
+    let (tag, role, scram, overlap_ends_at) = found.ok_or(Problem::NO_SUCH_USER)?;
     Ok(condition::json_with_etag(
         request,
         status,
         tag,
-        &api::UserAlone { username: name.to_owned(), role: role.into(), scram },
+        &api::UserAlone { username: name.to_owned(), role: role.into(), scram, overlap_ends_at },
     ))
 }
 
@@ -60,6 +61,8 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String
         ));
     }
 
+    let overlap_ends_at = user_changes::overlap_end(call, given.overlap_s, given.password.is_some())?;
+
     // A stale copy would reset an omitted role, or miss a user that was just created through another node.
     call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
 
@@ -70,7 +73,13 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String
             if given.reject_weak_password {
                 reject_if_weak(&username, &password)?;
             }
-            user_changes::put(call, only_if, &username, role.or(present).unwrap_or_default(), password).await?;
+
+            match overlap_ends_at.filter(|_| present.is_some()) {
+                Some(ends_at) => user_changes::rotate(call, only_if, &username, role, password, ends_at).await?,
+                None => {
+                    user_changes::put(call, only_if, &username, role.or(present).unwrap_or_default(), password).await?
+                }
+            }
         }
         (None, Some(role), Some(_)) => user_changes::set_role(call, only_if, &username, role).await?,
         (None, _, None) => return Err(Problem::invalid("invalid_user", "a new user needs a password")),
@@ -94,11 +103,19 @@ pub(crate) async fn set_password(
     username: String,
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let api::GivenPassword { password, reject_weak_password } = body(request, PASSWORD_BODY_ERROR).await?;
+    let api::GivenPassword { password, overlap_s, reject_weak_password } = body(request, PASSWORD_BODY_ERROR).await?;
     if reject_weak_password {
         reject_if_weak(&username, &password)?;
     }
-    user_changes::set_password(call, only_if, username, password).await?;
+
+    // A stale copy would take the same password for a new one.
+    let overlap_ends_at = user_changes::overlap_end(call, overlap_s, true)?;
+    call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
+
+    match overlap_ends_at {
+        Some(ends_at) => user_changes::rotate(call, only_if, &username, None, password, ends_at).await?,
+        None => user_changes::set_password(call, only_if, username, password).await?,
+    }
     Ok(condition::no_content())
 }
 

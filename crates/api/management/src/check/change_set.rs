@@ -3,8 +3,9 @@
 use super::QUOTED_MAX;
 use crate::sso_names;
 use rollcall_cluster::{
-    BlockRule, CertificateState, ClusterState, DeviceCertificate, ManagedChange, Policy, PolicyChange, PolicyImport,
-    PolicyImportResult, PolicySet, ResourceChange, ResourceKey, Resources, RevocationList, Role, UserChange,
+    ApiToken, BlockRule, CertificateState, ClusterState, DeviceCertificate, ManagedChange, Policy, PolicyChange,
+    PolicyImport, PolicyImportResult, PolicySet, ResourceChange, ResourceKey, Resources, RevocationList, Role,
+    UserChange,
 };
 use rollcall_tls::{ListedCertificates, is_authority_listed};
 use rollcall_types::ClusterTime;
@@ -23,6 +24,7 @@ pub(crate) struct ChangeSet {
     /// See [`ClusterState::has_confinement`].
     has_confinement: bool,
     pub(super) deleted_users: BTreeSet<String>,
+    pub(super) revoked_tokens: Vec<ApiToken>,
     /// A new user has no earlier role.
     pub(super) roles: BTreeMap<String, (Option<Role>, Role)>,
     /// The first stored users whose names have the prefix of single sign-on.
@@ -67,6 +69,7 @@ impl ChangeSet {
         match change {
             Change::PutUser(user) => set.set_user(state, &user.username, Some(user.role)),
             Change::SetUserRole { username, role } => set.set_user(state, username, Some(*role)),
+            Change::RotatePassword(rotation) => set.set_user(state, &rotation.username, Some(rotation.role?)),
             Change::DeleteUser { username } => set.set_user(state, username, None),
             Change::DeleteUsers(names) => names.iter().for_each(|name| set.set_user(state, name, None)),
             Change::ChangeUsers(batch) => batch.0.iter().for_each(|(_, change)| match change {
@@ -116,6 +119,7 @@ impl ChangeSet {
             }
             // These affect only the credentials or the node that they name.
             Change::SetUserPassword { .. }
+            | Change::EndPasswordOverlap { .. }
             | Change::SetScramKeys { .. }
             | Change::ImportUsers(_)
             | Change::AddToken(_)

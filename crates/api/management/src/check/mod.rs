@@ -17,6 +17,7 @@ pub(crate) mod patterns;
 mod replicas;
 pub(crate) mod resources;
 mod revocations;
+mod revoked_tokens;
 pub(crate) mod unstable_ids;
 mod webhooks;
 
@@ -126,6 +127,8 @@ async fn report(live: Live, changes: Arc<ChangeSet>) -> Option<Report> {
 /// Returns the findings that follow from the settings alone.
 fn of_settings(changes: &ChangeSet) -> Vec<ChangeFinding> {
     let mut findings = access::of(changes);
+    findings.extend(revoked_tokens::of(changes));
+
     if let Some(policies) = &changes.policies {
         let [before, after] = [&policies.before, &policies.after].map(|stored| change_set::in_effect(stored));
         findings.extend(openings::of(&before, &after));

@@ -174,6 +174,7 @@ impl<'a> Import<'a> {
         self.totals.unchanged += count(IdentityOutcome::Unchanged);
         self.generated += effects::count_generated(&batch, &outcomes);
         effects::disconnect_excluded(self.call, &batch, &outcomes).await?;
+        effects::disconnect_replaced_keys(self.call, &batch, &outcomes).await?;
 
         if let Some((client_id, _)) = first_rejected(&outcomes).map_or(rest.first(), |at| batch.get(at)) {
             return Err(Stopped(INVALID, merge_error(client_id)));

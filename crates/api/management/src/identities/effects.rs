@@ -6,6 +6,7 @@ use rollcall_contracts::{ClientIdUsage, ControlError};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityUpdate, KeyUpdate};
 use rollcall_types::ClientId;
+use std::collections::BTreeSet;
 
 const STATUS_BATCH_MAX: usize = 1000;
 const KICK_CONCURRENCY: usize = 32;
@@ -75,6 +76,64 @@ async fn disconnect_if_excluded(call: &Call<'_>, client_id: &ClientId) -> Result
         Err(ControlError::NotConnected) => Ok(()),
         result => Ok(result?),
     }
+}
+
+/// Closes the connections that logged in with a key that the changes have replaced.
+pub(super) async fn disconnect_replaced_keys(
+    call: &Call<'_>,
+    changes: &Changes,
+    outcomes: &[IdentityOutcome],
+) -> Result<(), Problem> {
+    // An unchanged identity is checked too, because this may be the retry of a request that failed here.
+    let sets_key = |update: &IdentityUpdate| {
+        matches!(update.primary_key, KeyUpdate::Set(_)) || matches!(update.secondary_key, KeyUpdate::Set(_))
+    };
+    let with_keys = select(changes, outcomes, |update, outcome| {
+        sets_key(update) && matches!(outcome, IdentityOutcome::Updated | IdentityOutcome::Unchanged)
+    });
+    let updated = BTreeSet::from_iter(select(changes, outcomes, |_, outcome| outcome == IdentityOutcome::Updated));
+
+    for batch in with_keys.chunks(STATUS_BATCH_MAX) {
+        let online = online(call, batch).await?;
+        if online.is_empty() {
+            continue;
+        }
+
+        // Only its node knows which key a connection has used. If that node cannot check, the device logs in again.
+        let mut unchecked = call.in_runtime(call.deps.clients.check_device_keys(online)).await;
+        unchecked.retain(|client_id| updated.contains(client_id));
+        kick(call, &unchecked).await?;
+    }
+
+    Ok(())
+}
+
+fn select(
+    changes: &Changes,
+    outcomes: &[IdentityOutcome],
+    is_wanted: impl Fn(&IdentityUpdate, IdentityOutcome) -> bool,
+) -> Vec<ClientId> {
+    let wanted = updates(changes, outcomes).filter(|(_, update, outcome)| is_wanted(update, *outcome));
+
+    wanted.map(|(client_id, ..)| client_id.clone()).collect()
+}
+
+async fn online(call: &Call<'_>, client_ids: &[ClientId]) -> Result<Vec<ClientId>, Problem> {
+    let statuses = call.in_runtime(call.deps.queries.statuses(client_ids.to_vec())).await?;
+    let online = client_ids.iter().zip(statuses).filter(|(_, status)| status.online);
+
+    Ok(online.map(|(client_id, _)| client_id.clone()).collect())
+}
+
+async fn kick(call: &Call<'_>, client_ids: &[ClientId]) -> Result<(), Problem> {
+    let kicks = stream::iter(client_ids).map(|client_id| async move {
+        match call.deps.clients.kick(client_id, false).await {
+            Err(ControlError::NotConnected) => Ok(()),
+            result => result,
+        }
+    });
+
+    Ok(call.in_runtime(kicks.buffer_unordered(KICK_CONCURRENCY).try_collect::<()>()).await?)
 }
 
 /// Counts the new identities with generated keys, which no device can have yet.

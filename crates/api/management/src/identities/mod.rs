@@ -205,5 +205,6 @@ async fn change(
     call.record_audit(action, client_id.as_str(), summary).await?;
     let outcomes = call.in_runtime(call.deps.identities.change(changes.to_vec())).await?;
     effects::disconnect_excluded(call, &changes, &outcomes).await?;
+    effects::disconnect_replaced_keys(call, &changes, &outcomes).await?;
     Ok(outcomes.first().copied().ok_or(IdentitiesUnavailable)?)
 }

@@ -2,7 +2,7 @@
 
 use super::context::{BUSY, catch_up, commit, concurrent_change, read_body};
 use crate::{
-    access::user_changes::{check_password_length, hash_password, validate},
+    access::user_changes::{check_password_length, hash_for_user, hash_password, validate},
     call::Call,
     condition,
     resources::problems::DetailedProblem,
@@ -183,7 +183,7 @@ async fn prepare(
     let Some(role) = role else { return Ok((only_if, UserChange::Delete(username))) };
 
     let HashedPassword { hash, scram_keys } = match (password, stored) {
-        (Some(password), _) => hash_password(call, password).await?,
+        (Some(password), _) => hash_for_user(call, &username, password).await?,
         (None, Some(user)) => HashedPassword { hash: user.password_hash, scram_keys: None },
         (None, None) => HashedPassword { hash: unknown_hash.to_owned(), scram_keys: None },
     };

@@ -11,7 +11,8 @@ use super::route::{Flag, HandlerOutput as _, Route, route_table};
 use crate::{
     access::{
         audit, authenticators, block_rules, certificate_authorities, certificates, explain, login_refresh, policies,
-        policy_changes, policy_import, revocation_lists, tokens, user_deletion, user_import, user_list, users,
+        policy_changes, policy_import, previous_password, revocation_lists, tokens, user_deletion, user_import,
+        user_list, users,
     },
     alarms, alert_webhooks, backup, clients, cluster, devices, diagnostics, fault_tolerance, fleets, identities,
     integration::{blocking, connection_test, history, resync, rules, source_dead_letters, status, trace},
@@ -124,6 +125,8 @@ route_table! {
     DELETE "users/{username}" Admin () [Conditional, DryRun] => users::delete(call, request, first).await;
     PUT    "users/{username}/password" Admin () [Conditional, SelfService]
            => users::set_password(call, request, first).await;
+    GET    "users/{username}/previous-password" Viewer (Read) => previous_password::get(call, &first).await;
+    DELETE "users/{username}/previous-password" Admin () => previous_password::end(call, first).await;
     POST   "user-deletions" Admin () [DryRun] => user_deletion::delete(call, request).await;
     GET    "whoami" Client () [OwnCredential] => tokens::whoami(call);
     GET    "tokens" Viewer (Read) => tokens::list(call);

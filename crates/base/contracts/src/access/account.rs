@@ -1,10 +1,10 @@
 //! An authenticated user: its name, its role and the other attributes that came with its credentials.
 
 use crate::{ClientCertificate, FINGERPRINT_BYTES, SavedLogin};
-use rollcall_cluster::{ApiToken, CertificateFields, CredentialRules, Restriction};
+use rollcall_cluster::{ApiToken, CertificateFields, CredentialRules, PasswordId, Restriction};
 use rollcall_identities::Properties;
 use rollcall_types::ClusterTime;
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 /// A user's permission level on the management API. `Client` may only use the data plane.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
@@ -36,6 +36,23 @@ pub enum AccountOrigin {
     Service,
 }
 
+/// The secret behind a login, if it can be replaced while the user stays.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Credential {
+    /// A password of a stored user.
+    Password(PasswordId),
+    /// The key of a device identity that signed the token.
+    DeviceKey(Box<[u8]>),
+    /// The tag of the key in a fetched key set that signed the token.
+    SigningKey(u64),
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Credential(…)")
+    }
+}
+
 /// An authenticated user. Its `Debug` output contains no secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Account {
@@ -47,6 +64,8 @@ pub struct Account {
     /// ([`crate::Admission::last_deletion`]). A later deletion invalidates this `Account`, even if a user with the same
     /// name is created again.
     pub created_after: Option<ClusterTime>,
+    /// The connection closes when this credential is replaced. Sessions do not store it, because they belong to the user.
+    pub credential: Option<Credential>,
     /// A superuser bypasses policies, but not the restrictions that apply to every client.
     pub superuser: bool,
     /// Precompiled rules from the credentials (a token's ACL claim). They are evaluated before the cluster's policies,
@@ -82,6 +101,7 @@ impl Account {
             role,
             origin: AccountOrigin::External,
             created_after: None,
+            credential: None,
             superuser: false,
             own_rules: None,
             certificate: None,
@@ -98,6 +118,14 @@ impl Account {
     #[must_use]
     pub fn stored_user(username: impl Into<String>, role: Role) -> Self {
         Account { origin: AccountOrigin::StoredUser, ..Account::new(username, role) }
+    }
+
+    /// Returns true if the client logged in with a key that its device identity no longer has.
+    #[must_use]
+    pub fn has_lost_device_key(&self, identity: Option<&rollcall_identities::Identity>) -> bool {
+        let Some(Credential::DeviceKey(key)) = &self.credential else { return false };
+
+        identity.is_none_or(|identity| identity.keys().all(|valid| *valid != **key))
     }
 
     /// Returns the account that replaces this one, if a refresh has changed the permissions since the login.

@@ -167,6 +167,11 @@ pub trait Authenticator: Send + Sync + 'static {
         Err(AuthenticatorUnavailable)
     }
 
+    /// Returns true if the key of a [`crate::Credential::SigningKey`] has left this authenticator's key set.
+    fn is_key_withdrawn(&self, _tag: u64) -> bool {
+        false
+    }
+
     fn health(&self) -> AuthenticatorHealth {
         AuthenticatorHealth::default()
     }

@@ -93,6 +93,16 @@ pub trait AccessControl: Send + Sync + 'static {
     /// Computes the stored form of a password. Fails if the hash cannot be computed at the moment.
     async fn hash_password(&self, password: String) -> Result<HashedPassword, ChangeUnavailable>;
 
+    /// Derives the SCRAM keys of a password with the salt and cost of `like`, so that one challenge serves both.
+    /// Returns `None` if SCRAM is disabled.
+    async fn scram_keys_like(
+        &self,
+        _password: String,
+        _like: ScramKeys,
+    ) -> Result<Option<ScramKeys>, ChangeUnavailable> {
+        Ok(None)
+    }
+
     /// Returns true if this is the user's password. A wrong one costs a hash, as it does in a login.
     async fn has_password(&self, user: User, password: String) -> Result<bool, ChangeUnavailable>;
 

@@ -12,8 +12,8 @@ pub(crate) mod refresh;
 pub(crate) mod refusals;
 
 use crate::{
-    Account, AccountOrigin, AuthenticatorUnavailable, ClientCertificate, ClientIdRules, PresentedCredentials,
-    ReloadedLogin, SavedLogin,
+    Account, AccountOrigin, AuthenticatorUnavailable, ClientCertificate, ClientIdRules, OverlapLogin,
+    PresentedCredentials, ReloadedLogin, SavedLogin,
 };
 use async_trait::async_trait;
 use rollcall_cluster::{Action, Policy};
@@ -172,7 +172,8 @@ pub type PermissionCheck<'a> = Box<dyn Fn(&Account, &PermissionRequest<'_>) -> b
 #[async_trait]
 pub trait Admission: Send + Sync + 'static {
     /// Returns the user for an `Authorization` header value if its credentials were verified earlier and have not
-    /// changed since. This fast path computes no password hash and never blocks.
+    /// changed since. This fast path computes no password hash and never blocks. Unless the caller has just sent the
+    /// same value, the result must be ignored while [`Self::is_guessed`] is true.
     fn cached_basic(&self, authorization: &[u8]) -> Option<Arc<Account>>;
 
     /// Verifies an `Authorization: Basic …` header value (the whole value, scheme included).
@@ -226,6 +227,21 @@ pub trait Admission: Send + Sync + 'static {
     /// Returns false if the user no longer exists, such as a stored user that was deleted after it connected.
     fn account_exists(&self, account: &Account) -> bool;
 
+    /// Returns true if the password or signing key of the login is no longer valid. The user and its session stay.
+    fn is_credential_replaced(&self, _account: &Account) -> bool {
+        false
+    }
+
+    /// Returns true if the login has a password that is valid only until an overlap ends.
+    fn has_previous_password(&self, _account: &Account) -> bool {
+        false
+    }
+
+    /// Returns this node's latest logins with the user's previous password.
+    fn overlap_logins(&self, _username: &str) -> Vec<OverlapLogin> {
+        Vec::new()
+    }
+
     /// Returns true if the certificate is revoked or inactive. It then invalidates any credentials sent with it.
     fn is_certificate_blocked(&self, _certificate: &ClientCertificate) -> bool {
         false
@@ -273,9 +289,20 @@ pub trait Admission: Send + Sync + 'static {
     }
 
     /// Returns true if the source address must wait after too many failed authentications, for this name or in total.
-    /// Credentials that were verified earlier are still accepted; all others are rejected without being checked.
+    /// A login may still succeed, but costs little unless it does.
     fn is_blocked(&self, _source: SourceAddress, _name: &str) -> bool {
         false
+    }
+
+    /// Returns true if the source address has tried too many different passwords, so that it must not learn whether
+    /// another one is right.
+    fn is_guessed(&self, _source: SourceAddress, _name: &str) -> bool {
+        false
+    }
+
+    /// Returns true if this client must wait before it starts an enhanced authentication.
+    fn is_exchange_blocked(&self, source: SourceAddress, name: &str, _client_id: &str) -> bool {
+        self.is_blocked(source, name)
     }
 
     /// Counts a failed authentication without a user name that the caller has checked itself.

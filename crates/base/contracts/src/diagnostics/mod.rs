@@ -2,13 +2,14 @@
 
 pub(crate) mod activity;
 pub(crate) mod live;
+pub(crate) mod overlap;
 pub(crate) mod policy_impact;
 pub(crate) mod search;
 pub(crate) mod topic_counts;
 
 use crate::{
-    ClientActivity, ClusterPolicyImpact, ClusterTopicCounts, ControlError, DelayedSubscriber, LiveEvent,
-    LiveStreamError, NodeSearchResult, PacketFilter, QueuedMessages, TracedPacket,
+    ClientActivity, ClusterOverlapUsage, ClusterPolicyImpact, ClusterTopicCounts, ControlError, DelayedSubscriber,
+    LiveEvent, LiveStreamError, NodeSearchResult, PacketFilter, QueuedMessages, TracedPacket,
 };
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
@@ -49,6 +50,9 @@ pub trait Diagnostics: Send + Sync + 'static {
 
     /// Counts the MQTT connections of all nodes that this list would close. Changes nothing.
     async fn revocation_impact(&self, list: RevocationList) -> ClusterPolicyImpact;
+
+    /// Asks all nodes who uses the user's previous password. Lists up to `limit` client ids that follow `after`.
+    async fn overlap_usage(&self, username: &str, after: &str, limit: u16) -> ClusterOverlapUsage;
 
     /// Sums the counters of the topic metrics over all nodes.
     async fn topic_counts(&self) -> ClusterTopicCounts;

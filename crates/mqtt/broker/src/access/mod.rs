@@ -15,7 +15,7 @@ use crate::{
     client_session::ClientSession,
     connection::{Connection, registry::Registry},
     diagnostics::{
-        denials::{ACCOUNT_GONE, Denial, Requester},
+        denials::{ACCOUNT_GONE, CREDENTIAL_REPLACED, Denial, Requester},
         refusals::RefusalLog,
     },
     inboxes::Inboxes,
@@ -91,8 +91,9 @@ impl AccessEnforcer {
         self.limits.update_subscription_gauge();
     }
 
-    /// Closes the connections whose certificate a changed CA file has made invalid. Their sessions stay, because the
-    /// cause may be a mistake in one node's file.
+    /// Closes the connections whose credential has ended without a change of the cluster state: through a changed CA
+    /// file or key set, or at the end of an overlap. Their sessions stay, because the cause may be a mistake in one
+    /// node's file.
     pub async fn close_untrusted_connections(&self) {
         self.admission.invalidate_cached_logins();
 
@@ -106,7 +107,19 @@ impl AccessEnforcer {
                 self.refusals.record_for(&connection, denial.with_consequence("the connection was closed"));
             }
 
+            if self.admission.is_credential_replaced(&connection.account) {
+                self.close_for_replaced_credential(&connection);
+            }
+
             tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    /// The session stays, because it belongs to the user and not to the credential.
+    pub(crate) fn close_for_replaced_credential(&self, connection: &Connection) {
+        if connection.request_close(CloseReason::NotAuthorized) {
+            let denial = Denial::new(RefusedAction::Connect, "not_authorized", None, CREDENTIAL_REPLACED.into());
+            self.refusals.record_for(connection, denial.with_consequence("the connection was closed"));
         }
     }
 
@@ -166,6 +179,11 @@ impl AccessEnforcer {
                 self.end_revoked_session(&connection.session, connection.epoch);
             }
 
+            return;
+        }
+
+        if self.admission.is_credential_replaced(account) {
+            self.close_for_replaced_credential(connection);
             return;
         }
 

@@ -103,6 +103,7 @@ impl SessionIdentity {
             role: stored.role,
             origin: stored.origin,
             created_after,
+            credential: None,
             superuser: stored.superuser,
             own_rules: own_rules.map(Arc::new),
             certificate: stored.certificate.map(Arc::new),

@@ -413,7 +413,8 @@ impl Connector {
         close_replaced_connection(replaced);
 
         // Permissions may have changed since the session's last connection, or since this CONNECT was authorized.
-        if session_present || self.admission.access_version() != access_version {
+        let has_changed = self.admission.access_version() != access_version;
+        if session_present || has_changed || self.admission.is_credential_replaced(&connection.account) {
             self.access.recheck(&connection);
         }
         if let Some(inbox) = inbox {

@@ -11,6 +11,7 @@ use rollcall_types::{Message, Subscription};
 use std::net::IpAddr;
 
 pub(crate) const ACCOUNT_GONE: &str = "the user was deleted, or its certificate was revoked or deactivated";
+pub(crate) const CREDENTIAL_REPLACED: &str = "the password or key of its login is no longer valid";
 
 #[derive(Clone, Debug)]
 pub struct Denial {

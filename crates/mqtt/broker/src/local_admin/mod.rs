@@ -1,5 +1,6 @@
 //! This node's part of an operator's request. `rollcall-client-admin` sends the requests and merges the replies.
 
+mod credentials;
 mod live_subscription;
 mod policy_preview;
 mod routing;
@@ -7,7 +8,7 @@ mod search;
 mod sessions;
 
 use crate::{
-    access::refresh::LoginRefreshes,
+    access::{AccessEnforcer, refresh::LoginRefreshes},
     connection::registry::Registry,
     diagnostics::{closed_connections::ClosedConnections, packet_traces::PacketTraces, refusals::RefusalLog},
     inboxes::Inboxes,
@@ -26,7 +27,7 @@ use crate::{
     subscriptions::Subscriptions,
     traces::TraceLog,
 };
-use rollcall_contracts::{Admission, ConnectionRecord, ConnectionTraffic, PresenceStore, ScaleOut};
+use rollcall_contracts::{Admission, ConnectionRecord, ConnectionTraffic, DeviceIdentities, PresenceStore, ScaleOut};
 use rollcall_session::QueueLimits;
 use rollcall_types::{ClientId, NodeId};
 use std::{sync::Arc, time::Duration};
@@ -42,6 +43,8 @@ pub struct LocalAdmin {
     pub refreshes: LoginRefreshes,
     pub live_subscriptions: LiveSubscriptions,
     admission: Arc<dyn Admission>,
+    access: Arc<AccessEnforcer>,
+    identities: Option<Arc<dyn DeviceIdentities>>,
     metrics: Arc<Metrics>,
     peer_client: PeerClient,
     registry: Arc<Registry>,
@@ -57,6 +60,13 @@ pub struct LocalAdmin {
     server_subscriber: Arc<ServerSubscriber>,
 }
 
+/// What the requests about logins need.
+pub(crate) struct CredentialParts {
+    pub(crate) refreshes: LoginRefreshes,
+    pub(crate) access: Arc<AccessEnforcer>,
+    pub(crate) identities: Option<Arc<dyn DeviceIdentities>>,
+}
+
 impl LocalAdmin {
     pub(crate) fn new(
         resources: &Resources,
@@ -65,8 +75,10 @@ impl LocalAdmin {
         sessions: &Arc<Sessions>,
         retained: &Arc<Retained>,
         subscriber: &Arc<SubscribeHandler>,
-        refreshes: LoginRefreshes,
+        credentials: CredentialParts,
     ) -> Arc<Self> {
+        let CredentialParts { refreshes, access, identities } = credentials;
+
         routing::describe_metrics();
         Arc::new(LocalAdmin {
             store: resources.store.clone(),
@@ -75,6 +87,8 @@ impl LocalAdmin {
             refreshes,
             live_subscriptions: LiveSubscriptions::new(resources, retained),
             admission: resources.admission.clone(),
+            access,
+            identities,
             metrics: resources.metrics.clone(),
             peer_client: resources.peer_client.clone(),
             registry: resources.registry.clone(),
@@ -103,7 +117,9 @@ impl LocalAdmin {
             PeerRequest::SearchSubscriptions(_) | PeerRequest::ListDelayedSubscribers { .. } => {
                 search::NODE_SEARCH_TIMEOUT
             }
-            PeerRequest::PolicyImpact(_) | PeerRequest::RevocationImpact(_) => policy_preview::COUNT_TIMEOUT,
+            PeerRequest::PolicyImpact(_) | PeerRequest::RevocationImpact(_) | PeerRequest::GetOverlapUsage { .. } => {
+                policy_preview::COUNT_TIMEOUT
+            }
             _ => PEER_REQUEST_TIMEOUT,
         };
 
@@ -151,6 +167,10 @@ impl LocalAdmin {
             }
             PeerRequest::PolicyImpact(proposed) => self.local_impact(&proposed).await,
             PeerRequest::RevocationImpact(list) => self.local_revocation_impact(&list).await,
+            PeerRequest::GetOverlapUsage { username, after, limit } => {
+                self.local_overlap_usage(&username, &after, limit).await
+            }
+            PeerRequest::CheckDeviceKeys(client_ids) => self.check_device_keys(client_ids).await,
             PeerRequest::PollPacketTrace { id, filter } => {
                 self.packet_traces.poll(id, &filter).map_or(PeerReply::Unavailable, PeerReply::PacketTrace)
             }

@@ -4,8 +4,8 @@ use crate::peers::call_batch::CallBatch;
 use bytes::Bytes;
 use rollcall_cluster::{ProposedPolicies, RevocationList};
 use rollcall_contracts::{
-    ClientLoss, ConnectionRecord, ConnectionTraffic, DelayedSubscriber, LoginSelector, PacketFilter, PolicyImpact,
-    RefreshProgress, RefusalQuery, RefusalRecord, RoutingCounts, TopicCounts, TracedPacket,
+    ClientLoss, ConnectionRecord, ConnectionTraffic, DelayedSubscriber, LoginSelector, OverlapUsage, PacketFilter,
+    PolicyImpact, RefreshProgress, RefusalQuery, RefusalRecord, RoutingCounts, TopicCounts, TracedPacket,
 };
 use rollcall_inbox::{Audience, ClientBacklog, CongestedTopic, CongestionQuery, FoundSubscription, SubscriptionSearch};
 use rollcall_presence::ReplacedClaim;
@@ -167,6 +167,14 @@ pub enum PeerRequest {
     },
     /// Returns the connected members of these shared subscriptions on the node. Read-only.
     ListMemberWaits(Vec<Arc<str>>),
+    /// Returns who uses the user's previous password on the node. Read-only.
+    GetOverlapUsage {
+        username: String,
+        after: String,
+        limit: u16,
+    },
+    /// Closes the connections of these clients that logged in with a key that their identity no longer has.
+    CheckDeviceKeys(Vec<ClientId>),
 }
 
 /// A connected member of a shared subscription.
@@ -255,6 +263,9 @@ pub enum PeerReply {
     DelayedTopics(BTreeSet<Arc<str>>),
     /// One list for each requested shared subscription.
     MemberWaits(Vec<Vec<MemberWait>>),
+    OverlapUsage(OverlapUsage),
+    /// The requested clients that the node has and has checked.
+    CheckedClients(Vec<ClientId>),
 }
 
 /// The recipients on one node that a waiting source delays.

@@ -4,15 +4,15 @@
 use crate::{
     client_session::SessionIdentity,
     diagnostics::{
-        denials::{ACCOUNT_GONE, Denial, Requester},
+        denials::{ACCOUNT_GONE, CREDENTIAL_REPLACED, Denial, Requester},
         refusals::DeniedClient,
     },
     modifiers::Modifiers,
     permissions::Permissions,
     wills::Wills,
 };
-use rollcall_cluster::{CredentialRules, DecidedBy};
-use rollcall_contracts::{Account, Loss, LossReason, PermissionRequest, RefusedAction};
+use rollcall_cluster::{CredentialRules, DecidedBy, PasswordId};
+use rollcall_contracts::{Account, AccountOrigin, Credential, Loss, LossReason, PermissionRequest, RefusedAction};
 use rollcall_presence::{set_will_owner, split_will_owner};
 use rollcall_types::{ClientId, Epoch, Message, Will};
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,24 @@ struct WillOwner<'a> {
 /// Follows the [`WillOwner`] if a refresh has denied the will. Added in storage format 8.
 const REVOKED: u8 = 1;
 
+/// Follows the [`WillOwner`] and precedes the number of the login's password, unless that is 0. Added in storage
+/// format 11, before which every number is 0.
+const PASSWORD_NUMBER: u8 = 2;
+
+/// Returns the owner, and the version of the access rules that allowed the will.
+fn decode_owner(owner: &[u8]) -> Option<(SessionIdentity, u64)> {
+    let (WillOwner { access_version, username, identity }, rest) = postcard::take_from_bytes(owner).ok()?;
+    let mut identity = SessionIdentity::from_bytes(username, identity)?;
+
+    if identity.account.origin == AccountOrigin::StoredUser {
+        let number = rest.strip_prefix(&[PASSWORD_NUMBER]).and_then(|bytes| postcard::from_bytes(bytes).ok());
+        let password = PasswordId::from_number(number.unwrap_or(0));
+        Arc::make_mut(&mut identity.account).credential = Some(Credential::Password(password));
+    }
+
+    Some((identity, access_version))
+}
+
 fn is_revoked_by_refresh(owner: &[u8]) -> bool {
     postcard::take_from_bytes::<WillOwner<'_>>(owner).is_ok_and(|(_, rest)| rest == [REVOKED])
 }
@@ -46,8 +64,7 @@ pub(super) fn message_unless_denied(
 ) -> Option<Message> {
     let (message, owner) = split_will_owner(will);
     let is_revoked = owner.and_then(|owner| {
-        let WillOwner { access_version, username, identity } = postcard::from_bytes(&owner).ok()?;
-        let identity = SessionIdentity::from_bytes(username, identity)?;
+        let (identity, access_version) = decode_owner(&owner)?;
         Some(is_denied(&message, identity, access_version) || is_revoked_by_refresh(&owner))
     });
 
@@ -112,19 +129,28 @@ impl Wills {
         };
 
         let mut bytes = postcard::to_extend(&owner, Vec::new()).unwrap_or_default();
-        bytes.extend(is_revoked.then_some(REVOKED));
+        if is_revoked {
+            bytes.push(REVOKED);
+        } else if let Some(Credential::Password(PasswordId { number: number @ 1.., .. })) = identity.account.credential
+        {
+            bytes = postcard::to_extend(&(PASSWORD_NUMBER, number), bytes).unwrap_or_default();
+        }
+
         bytes
     }
 
-    /// Returns the message of a due will, unless its user was deleted or may no longer publish it. A will that was
-    /// stored without an owner is always returned.
+    /// Returns the message of a due will, unless its user was deleted, its password was replaced, or it may no longer be
+    /// published. A will that was stored without an owner is always returned.
     #[must_use]
     pub fn message_if_authorized(&self, client_id: &ClientId, will: &Will) -> Option<Message> {
         message_unless_denied(will, |message, SessionIdentity { account, source }, access_version| {
             // A lagging node must not apply rules that are older than those that allowed the will.
             let is_current = self.admission.access_version() >= access_version;
             let is_denied = is_current && !self.admission.may_publish(&account, client_id.as_str(), message, source);
-            is_denied || self.admission.is_deleted(&account)
+
+            // The thief of a password would otherwise get one more message through.
+            let is_replaced = is_current && self.admission.is_credential_replaced(&account);
+            is_denied || is_replaced || self.admission.is_deleted(&account)
         })
     }
 
@@ -140,20 +166,22 @@ impl Wills {
     pub fn record_unauthorized(&self, client_id: &ClientId, will: &Will) {
         let (message, owner) = split_will_owner(will);
         let is_revoked = owner.as_deref().is_some_and(is_revoked_by_refresh);
-        let identity = owner.and_then(|owner| {
-            let WillOwner { username, identity, .. } = postcard::from_bytes(&owner).ok()?;
-            SessionIdentity::from_bytes(username, identity)
-        });
+        let identity = owner.and_then(|owner| decode_owner(&owner)).map(|(identity, _)| identity);
 
-        // Deleting a user is a request to discard its wills.
+        // Deleting a user or replacing its password is a request to discard its wills.
         let is_deleted = identity.as_ref().is_some_and(|identity| self.admission.is_deleted(&identity.account));
-        let is_lost = !is_deleted && self.publisher.is_guaranteed(client_id, &message);
+        let is_replaced =
+            identity.as_ref().is_some_and(|identity| self.admission.is_credential_replaced(&identity.account));
+        let is_lost = !is_deleted && !is_replaced && self.publisher.is_guaranteed(client_id, &message);
         self.metrics.record_loss(Loss::of_client(LossReason::WillDenied, client_id).guaranteed_if(is_lost), 1);
         let Some(SessionIdentity { account, source }) = identity else { return };
 
         let client_id = client_id.as_str();
         let denial = match is_deleted {
             true => Denial::new(RefusedAction::Will, "will_denied", Some(&message.topic), ACCOUNT_GONE.into()),
+            false if is_replaced => {
+                Denial::new(RefusedAction::Will, "will_denied", Some(&message.topic), CREDENTIAL_REPLACED.into())
+            }
             false if is_revoked => {
                 let why = "not authorized: a refresh of the login did not confirm the permission".into();
                 Denial::new(RefusedAction::Will, "will_denied", Some(&message.topic), why)

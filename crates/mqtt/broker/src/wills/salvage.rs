@@ -5,8 +5,10 @@ use crate::{
     events::Events,
     wills::{Wills, permission::message_unless_denied},
 };
-use rollcall_cluster::{AccessRequest, Action, AnonymousAccess, ClusterState, CompiledPolicies, Effect, Role};
-use rollcall_contracts::{AccountOrigin, FeedEvent};
+use rollcall_cluster::{
+    AccessRequest, Action, AnonymousAccess, ClusterState, CompiledPolicies, Effect, PasswordStatus, Role,
+};
+use rollcall_contracts::{AccountOrigin, Credential, FeedEvent};
 use rollcall_inbox::Publish;
 use rollcall_presence::FeedEntry;
 use rollcall_types::{ClientId, Message, PartitionId};
@@ -19,7 +21,7 @@ pub struct SalvagedFeedMessages {
 }
 
 impl SalvagedFeedMessages {
-    /// Returns `None` for a will whose user was deleted, or that the access rules no longer allow.
+    /// Returns `None` for a will whose user was deleted or password was replaced, or that the access rules no longer allow.
     #[must_use]
     pub fn message(&self, cluster: &ClusterState, partition: PartitionId, entry: &FeedEntry) -> Option<Publish> {
         let Some(will) = entry.transition.will() else {
@@ -34,7 +36,14 @@ impl SalvagedFeedMessages {
                 && cluster.deleted_users().last_deletion(&account.username) > account.created_after;
             let have_rules_changed = cluster.permissions_revision() > access_version;
 
-            is_deleted || (have_rules_changed && !self.may_publish(cluster, &entry.client_id, &owner, message))
+            let is_replaced = match (&account.credential, cluster.passwords(&account.username)) {
+                (Some(Credential::Password(id)), Some(passwords)) => passwords.status(*id) == PasswordStatus::Replaced,
+                _ => false,
+            };
+
+            is_deleted
+                || is_replaced
+                || (have_rules_changed && !self.may_publish(cluster, &entry.client_id, &owner, message))
         })?;
 
         Some(Wills::message_for_inboxes(partition, entry, &message))

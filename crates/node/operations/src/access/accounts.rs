@@ -4,10 +4,11 @@ use crate::access::{blocked_certificates::BlockedCertificates, devices};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rollcall_admission::UserSource;
+use rollcall_authenticators::FetchedKeys;
 use rollcall_broker::Broker;
 use rollcall_cluster::{
     ApiToken, CompiledBlockRules, CompiledPolicies, Effect, MOSQUITTO_VARIABLE_HINT, PasswordVerifier, ResourceKey,
-    Role, ScramKeys, User, VerifierKeyId,
+    Role, ScramKeys, User, UserPasswords, VerifierKeyId,
 };
 use rollcall_contracts::{ClientCertificate, certificate_id};
 use rollcall_raft::Replication;
@@ -16,13 +17,21 @@ use rollcall_tls::Certificates;
 use rollcall_types::ClusterTime;
 use std::{
     collections::BTreeSet,
+    future::pending,
     sync::{
         Arc,
         atomic::{AtomicI64, AtomicU64, Ordering},
     },
+    time::Duration,
 };
-use tokio::sync::{Notify, watch};
+use tokio::{
+    sync::{Notify, watch},
+    time::sleep,
+};
 use tokio_util::sync::CancellationToken;
+
+/// Cluster time advances during a suspend, while a timer may not.
+const DEADLINE_SLEEP_MAX: Duration = Duration::from_secs(30);
 
 /// Implements [`UserSource`] on the local replica of the cluster group. It is unavailable until the cluster is
 /// bootstrapped.
@@ -136,6 +145,10 @@ impl UserSource for ReplicatedAccounts {
         applied.state.user(username).map_or(at_login, |user| user.role)
     }
 
+    fn passwords(&self, username: &str) -> Option<UserPasswords> {
+        self.replication.groups().cluster().replica().read().state.passwords(username)
+    }
+
     fn last_deletion(&self, username: &str) -> Option<ClusterTime> {
         self.replication.groups().cluster().replica().read().state.deleted_users().last_deletion(username)
     }
@@ -164,8 +177,7 @@ impl UserSource for ReplicatedAccounts {
     }
 
     fn verifier(&self, key: &VerifierKeyId, user: &User) -> Option<PasswordVerifier> {
-        let state = &self.replication.groups().cluster().replica().read().state;
-        state.verifiers().get(key, &user.username).filter(|_| state.user(&user.username) == Some(user))
+        self.replication.groups().cluster().replica().read().state.verifier_of(key, user)
     }
 
     fn cluster_id(&self) -> String {
@@ -223,7 +235,9 @@ pub async fn watch_access_changes(
         certificates.withdrawals().listen(move || ca_changed.notify_one());
     }
 
-    let mut watch = replication.groups().cluster().replica().watch();
+    let replica = replication.groups().cluster().replica();
+    let mut watch = replica.watch();
+    let mut overlap_deadline = None;
     loop {
         // A login may have compiled the new revision already, so compare revisions.
         accounts.refresh();
@@ -233,6 +247,9 @@ pub async fn watch_access_changes(
             if let Some(certificates) = &certificates {
                 certificates.set_registered_authorities(devices::registered_authorities(&replication));
             }
+
+            overlap_deadline = replica.read().state.next_overlap_deadline(ClusterTime(0));
+
             broker.access.recheck_all().await;
             accounts.enforced.send_replace(Some(revision));
         }
@@ -241,8 +258,32 @@ pub async fn watch_access_changes(
             biased;
             () = stop.cancelled() => return,
             () = ca_changed.notified() => broker.access.close_untrusted_connections().await,
+            now = until_deadline(&accounts, overlap_deadline) => {
+                overlap_deadline = replica.read().state.next_overlap_deadline(now);
+                broker.access.close_untrusted_connections().await;
+            }
             changed = watch.changed() => if changed.is_err() { return },
         }
+    }
+}
+
+/// Returns the cluster time once it has reached the deadline. No log entry marks that moment in an idle cluster.
+async fn until_deadline(accounts: &ReplicatedAccounts, deadline: Option<ClusterTime>) -> ClusterTime {
+    let Some(deadline) = deadline else { return pending().await };
+
+    loop {
+        let now = accounts.now();
+        if now >= deadline {
+            return now;
+        }
+        sleep(Duration::from_millis(deadline.0 - now.0).min(DEADLINE_SLEEP_MAX)).await;
+    }
+}
+
+/// Closes the connections whose token was signed with a key that has left the set.
+pub async fn watch_key_set(keys: Arc<FetchedKeys>, broker: Arc<Broker>, stop: CancellationToken) {
+    while stop.run_until_cancelled(keys.until_key_withdrawn()).await.is_some() {
+        broker.access.close_untrusted_connections().await;
     }
 }
 

@@ -44,8 +44,10 @@ pub struct Authenticators {
     prebuilt: Vec<Option<Arc<dyn Authenticator>>>,
     database: Option<LoginDatabase>,
     /// Key sets that a background task must refresh.
-    pub remote_key_sets: Vec<Arc<FetchedKeys>>,
+    pub remote_key_sets: RemoteKeySets,
 }
+
+pub type RemoteKeySets = Vec<Arc<FetchedKeys>>;
 
 impl Authenticators {
     /// Builds the configured authenticators. The metrics recorder must already be installed.

@@ -7,11 +7,11 @@ use crate::{
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use rand::RngExt as _;
-use rollcall_admission::{Admission, HashError, derive_scram_keys, hash_password, issue_token};
+use rollcall_admission::{Admission, HashError, derive_scram_keys, derive_scram_keys_like, hash_password, issue_token};
 use rollcall_broker::Broker;
 use rollcall_cluster::{
     Actor, BlockRule, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, Condition, ManagedChange,
-    ManagedRequest, Policy, User, foreign_hash,
+    ManagedRequest, Policy, ScramKeys, User, foreign_hash,
 };
 use rollcall_contracts::{
     AccessChangeRequest, AccessControl, ChangeUnavailable, HashedPassword, IssuedToken, ListenerTrust,
@@ -185,6 +185,7 @@ fn recheck_for(change: &ManagedChange) -> Option<Recheck> {
         | ManagedChange::ImportPolicies(_)
         | ManagedChange::SetPolicies(_)
         | ManagedChange::PutRevocationList(_)
+        | ManagedChange::EndPasswordOverlap { .. }
         | ManagedChange::ReplacePolicies(_) => Some(Recheck::All),
         _ => None,
     }
@@ -195,6 +196,7 @@ fn users_with_new_password(change: &ManagedChange) -> Vec<String> {
     match change {
         ManagedChange::PutUser(user) => vec![user.username.clone()],
         ManagedChange::SetUserPassword { username, .. } => vec![username.clone()],
+        ManagedChange::RotatePassword(rotation) => vec![rotation.username.clone()],
         ManagedChange::ImportUsers(import) => {
             let native = import.users.iter().filter(|user| foreign_hash(&user.password_hash.0).is_none());
             native.map(|user| user.username.clone()).collect()
@@ -278,6 +280,15 @@ impl AccessControl for ReplicatedAccess {
         let hashed = hashed.and_then(Result::ok).ok_or(ChangeUnavailable)?;
         self.admission.verifiers().password_hashed(password.as_bytes(), &hashed.hash);
         Ok(hashed)
+    }
+
+    async fn scram_keys_like(&self, password: String, like: ScramKeys) -> Result<Option<ScramKeys>, ChangeUnavailable> {
+        if !self.with_scram {
+            return Ok(None);
+        }
+
+        let keys = self.admission.run_hashing(move || derive_scram_keys_like(&password, &like)).await;
+        keys.map(Some).ok_or(ChangeUnavailable)
     }
 
     async fn has_password(&self, user: User, password: String) -> Result<bool, ChangeUnavailable> {

@@ -1,9 +1,9 @@
 //! Changes requested through the management API. Each has an actor and a precondition, and is written to the audit log.
 
 use crate::{
-    Actor, ApiToken, Authority, BlockRule, CertificateState, Condition, DeviceCertificate, Policy, PolicyImport,
-    PolicySet, ResourceBatch, ResourceKey, ResourcePut, RevocationListUpdate, Role, ScramKeys, User, UserBatch,
-    UserImport,
+    Actor, ApiToken, Authority, BlockRule, CertificateState, Condition, DeviceCertificate, PasswordRotation, Policy,
+    PolicyImport, PolicySet, ResourceBatch, ResourceKey, ResourcePut, RevocationListUpdate, Role, ScramKeys, User,
+    UserBatch, UserImport,
 };
 use rollcall_types::{NodeId, formats};
 use serde::{Deserialize, Serialize};
@@ -127,6 +127,11 @@ pub enum ManagedChange {
     SetReplicas {
         replicas: u8,
     },
+    /// This variant and the next were added in format version 11.
+    RotatePassword(Box<PasswordRotation>),
+    EndPasswordOverlap {
+        username: String,
+    },
 }
 
 /// An operator action that is audited here but carried out elsewhere. This type is stored: add variants only at the
@@ -225,13 +230,13 @@ impl AuditAction {
 pub const NOTE_BYTES_MAX: usize = 256;
 
 /// Marks the cut, because a partial name can be another object's name.
-fn truncate_note(text: &str, format: u8) -> String {
+pub(crate) fn truncate_note(text: &str, format: u8) -> String {
     let mark = if text.len() > NOTE_BYTES_MAX && format >= formats::AUDIT_TRUNCATION_MARKS { "…" } else { "" };
     format!("{}{mark}", &text[..text.floor_char_boundary(NOTE_BYTES_MAX - mark.len())])
 }
 
 /// A password hash that `Debug` does not print.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PasswordHash(pub String);
 
 impl std::fmt::Debug for PasswordHash {
@@ -265,6 +270,7 @@ impl ManagedChange {
                 formats::REVOCATION_LISTS
             }
             ManagedChange::SetReplicas { .. } => formats::REPLICA_CHANGES,
+            ManagedChange::RotatePassword(_) | ManagedChange::EndPasswordOverlap { .. } => formats::PASSWORD_ROTATION,
             _ => 2,
         }
     }
@@ -281,6 +287,8 @@ impl ManagedChange {
             ManagedChange::PutUser(_) => "put_user",
             ManagedChange::SetUserRole { .. } => "set_user_role",
             ManagedChange::SetUserPassword { .. } => "set_user_password",
+            ManagedChange::RotatePassword(_) => "rotate_password",
+            ManagedChange::EndPasswordOverlap { .. } => "end_password_overlap",
             ManagedChange::DeleteUser { .. } => "delete_user",
             ManagedChange::PutPolicy(_) => "put_policy",
             ManagedChange::DeletePolicy { .. } => "delete_policy",
@@ -321,7 +329,9 @@ impl ManagedChange {
     pub fn object(&self, format: u8) -> String {
         match self {
             ManagedChange::PutUser(user) => user.username.clone(),
+            ManagedChange::RotatePassword(rotation) => rotation.username.clone(),
             ManagedChange::SetUserRole { username, .. }
+            | ManagedChange::EndPasswordOverlap { username }
             | ManagedChange::SetUserPassword { username, .. }
             | ManagedChange::DeleteUser { username }
             | ManagedChange::SetScramKeys { username, .. } => username.clone(),
@@ -371,6 +381,10 @@ impl ManagedChange {
         match self {
             ManagedChange::PutUser(user) => format!("role {}", user.role.name()),
             ManagedChange::SetUserRole { role, .. } => format!("role {}", role.name()),
+            ManagedChange::RotatePassword(rotation) => {
+                let role = rotation.role.map(|role| format!("role {}, ", role.name())).unwrap_or_default();
+                format!("{role}overlap until {} (Unix ms)", rotation.overlap_ends_at.unix_ms())
+            }
             ManagedChange::PutPolicy(policy) => {
                 let effect = match policy.effect {
                     crate::Effect::Allow => "allow",
@@ -419,6 +433,7 @@ impl ManagedChange {
             | ManagedChange::DeleteCertificate { .. }
             | ManagedChange::DeleteRevocationList { .. }
             | ManagedChange::SetUserPassword { .. }
+            | ManagedChange::EndPasswordOverlap { .. }
             | ManagedChange::DeleteUser { .. }
             | ManagedChange::DeletePolicy { .. }
             | ManagedChange::DeleteBlockRule { .. }

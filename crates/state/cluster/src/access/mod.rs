@@ -5,6 +5,7 @@ pub(crate) mod audit;
 pub(crate) mod certificates;
 pub(crate) mod deleted_users;
 pub(crate) mod managed;
+pub(crate) mod password_history;
 pub(crate) mod policy_import;
 pub(crate) mod policy_set;
 pub(crate) mod restriction;

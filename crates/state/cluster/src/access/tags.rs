@@ -60,6 +60,14 @@ impl Policy {
     }
 }
 
+pub(crate) fn of_password_hash(hash: &str) -> u64 {
+    TagHasher::new("password").text(hash).finish()
+}
+
+pub(crate) fn of_overlap(ends_at: rollcall_types::WallTime) -> u64 {
+    TagHasher::new("overlap").bytes(&ends_at.unix_ms().to_le_bytes()).finish()
+}
+
 pub(crate) fn of_policy_list(policies: &[Policy]) -> u64 {
     policies
         .iter()

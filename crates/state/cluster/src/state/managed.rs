@@ -5,6 +5,7 @@ use crate::{
     Condition, DeviceCertificate, FLEET_KIND, ManagedChange, ManagedRequest, PasswordHash, Policy, PolicyChange,
     PolicyImport, PolicyImportPlan, PolicyImportResult, ResourceBatch, ResourceChange, ResourceKey, Role, User,
     UserCredentials, UserImport, UserImportResult,
+    access::managed::truncate_note,
     state::{ChangeResult, limit_reached, policies},
 };
 use rollcall_types::formats;
@@ -29,11 +30,20 @@ impl ClusterState {
         if format >= formats::LIMIT_OVERRIDES {
             details.extend(super::limit_changes::describe(&self.resources, &change));
         }
+
+        let revoked: Vec<String> = self.tokens_revoked_by(&change, &by.name).iter().map(|one| one.id.clone()).collect();
+        if !revoked.is_empty() {
+            details.push(truncate_note(&format!("revoked tokens {}", revoked.join(", ")), format));
+        }
         details.retain(|detail| !detail.is_empty());
 
         let described = (change.action(), change.object(format), details.join("; "));
         let outcome = self.apply_managed_change(change)?;
         if outcome == ClusterOutcome::Done {
+            for id in &revoked {
+                self.access.tokens.remove(id);
+            }
+
             self.access.append_audit_record(self.real_now(), by, request, described);
         }
 
@@ -46,7 +56,9 @@ impl ClusterState {
         let of_policy = |name: &String| self.policies().iter().find(|policy| policy.name == *name).map(Policy::tag);
         match change {
             ManagedChange::PutUser(user) => of_user(&user.username),
+            ManagedChange::RotatePassword(rotation) => of_user(&rotation.username),
             ManagedChange::SetUserRole { username, .. }
+            | ManagedChange::EndPasswordOverlap { username }
             | ManagedChange::SetUserPassword { username, .. }
             | ManagedChange::DeleteUser { username }
             | ManagedChange::SetScramKeys { username, .. } => of_user(username),
@@ -101,6 +113,8 @@ impl ClusterState {
                 let user = self.users.get(&username).cloned().ok_or(ClusterRefusal::UnknownUser)?;
                 self.users_mut().put_user(User { password_hash: password_hash.0, ..user })
             }
+            ManagedChange::RotatePassword(rotation) => self.users_mut().rotate_password(*rotation),
+            ManagedChange::EndPasswordOverlap { username } => self.users_mut().end_overlap(&username),
             ManagedChange::DeleteUser { username } => {
                 self.users_mut().ensure_admin_remains(&username, None)?;
                 self.users_mut().delete_user(&username)
@@ -113,7 +127,12 @@ impl ClusterState {
             ManagedChange::PutBlockRule(rule) => self.change_access(|access| access.put_block_rule(*rule)),
             ManagedChange::DeleteBlockRule { name } => self.change_access(|access| access.delete_block_rule(&name)),
             ManagedChange::AddToken(token) => self.add_token(*token),
-            ManagedChange::DeleteToken { id } => self.change_access(|access| access.delete_token(&id)),
+            ManagedChange::DeleteToken { id } => {
+                if self.format_version_in_use() >= formats::DEPENDENT_TOKENS {
+                    self.access.reparent_children(&id);
+                }
+                self.change_access(|access| access.delete_token(&id))
+            }
             ManagedChange::Leave { node } => self.leave(node),
             ManagedChange::SetReplicas { replicas } => self.set_replicas(replicas),
             ManagedChange::Note { deed: AuditAction::ConfirmBackup, .. } => {

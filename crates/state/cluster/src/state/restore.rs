@@ -1,8 +1,8 @@
 //! Applies the steps of a restore, which replaces all access control data and resources.
 
 use crate::{
-    AccessState, Actor, ClusterOutcome, ClusterRefusal, ClusterState, Resources, RestoreProgress, RestoreStep, Role,
-    restore::StagedAccessData, state::ChangeResult,
+    AccessState, Actor, ClusterOutcome, ClusterRefusal, ClusterState, PasswordHistory, Resources, RestoreProgress,
+    RestoreStep, Role, restore::StagedAccessData, state::ChangeResult,
 };
 use rollcall_types::BackupId;
 
@@ -20,6 +20,7 @@ pub(crate) fn apply(state: &mut ClusterState, step: RestoreStep) -> ChangeResult
                         &mut state.staged_resources,
                         &mut state.verifiers,
                         &mut state.revocation_lists,
+                        &mut state.password_history,
                     );
                 }
 
@@ -38,6 +39,7 @@ pub(crate) fn apply(state: &mut ClusterState, step: RestoreStep) -> ChangeResult
                     state.staged_resources = Resources::default();
                     state.revocation_lists.0.clear();
                     state.verifiers.by_user.clear();
+                    state.password_history = PasswordHistory::default();
                     Ok(ClusterOutcome::Done)
                 }
                 None => Ok(ClusterOutcome::Unchanged),
@@ -65,6 +67,7 @@ fn begin(state: &mut ClusterState, backup: BackupId, partitions: u16, by: Actor,
     }
 
     state.verifiers.by_user.clear();
+    state.password_history = PasswordHistory::default();
     state.restore = Some(RestoreProgress {
         backup,
         by,
@@ -124,8 +127,10 @@ fn complete(state: &mut ClusterState, backup: BackupId, accounts: u32) -> Change
 
     // If the backup has no administrator, keep the current ones so that operators are not locked out.
     if !users.values().any(|user| user.role == Role::Admin) {
-        let admins = state.users.values().filter(|user| user.role == Role::Admin);
-        users.extend(admins.map(|user| (user.username.clone(), user.clone())));
+        for admin in state.users.values().filter(|user| user.role == Role::Admin) {
+            state.password_history.forget(&admin.username);
+            users.insert(admin.username.clone(), admin.clone());
+        }
     }
 
     let draining = std::mem::take(&mut state.access.draining);

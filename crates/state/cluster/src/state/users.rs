@@ -1,8 +1,9 @@
 //! Changes users and what is derived from their passwords: SCRAM keys, verifiers and upgraded hashes.
 
 use crate::{
-    ClusterOutcome, ClusterRefusal, DeletedUsers, HashUpgrade, PasswordHash, PasswordVerifiers, Role, ScramKeys, User,
-    UserBatch, UserChange, UserCredentials, UserVerifier, VerifierChange,
+    ClusterOutcome, ClusterRefusal, DeletedUsers, HashUpgrade, PasswordHash, PasswordHistory, PasswordRotation,
+    PasswordVerifiers, PreviousPassword, Role, ScramKeys, User, UserBatch, UserChange, UserCredentials, UserVerifier,
+    VerifierChange,
     state::{ChangeResult, limit_reached},
 };
 use rollcall_types::WallTime;
@@ -13,6 +14,8 @@ pub(crate) struct Users<'a> {
     pub(super) by_name: &'a mut BTreeMap<String, User>,
     pub(super) scram_keys: &'a mut BTreeMap<String, ScramKeys>,
     pub(super) verifiers: &'a mut PasswordVerifiers,
+    pub(super) history: &'a mut PasswordHistory,
+    pub(super) counts_passwords: bool,
     pub(super) deleted: &'a mut DeletedUsers,
     pub(super) access_revision: &'a mut u64,
     pub(super) max: usize,
@@ -25,8 +28,17 @@ impl Users<'_> {
         match self.by_name.get(&user.username) {
             Some(present) if *present == user => return Ok(ClusterOutcome::Unchanged),
             None if self.by_name.len() >= self.max => return Err(limit_reached(self.max)),
-            Some(present) if present.password_hash != user.password_hash => _ = self.scram_keys.remove(&user.username),
+            Some(present) if present.password_hash != user.password_hash => {
+                self.scram_keys.remove(&user.username);
+                if self.counts_passwords {
+                    self.history.record_replacement(&user.username);
+                }
+            }
             _ => {}
+        }
+
+        if let Some(previous) = self.history.previous.get_mut(&user.username) {
+            previous.verifier = None;
         }
 
         self.verifiers.by_user.remove(&user.username);
@@ -34,11 +46,50 @@ impl Users<'_> {
         Ok(self.bump_access_revision())
     }
 
+    /// Refuses a second overlap, which would lock out the devices that still have the oldest password.
+    pub(crate) fn rotate_password(&mut self, rotation: PasswordRotation) -> ChangeResult {
+        let PasswordRotation { username, role, password_hash, scram_keys, overlap_ends_at } = rotation;
+        let present = self.by_name.get(&username).cloned().ok_or(ClusterRefusal::UnknownUser)?;
+        let role = role.unwrap_or(present.role);
+        self.ensure_admin_remains(&username, Some(role))?;
+
+        let user = User { username: username.clone(), password_hash: password_hash.0, role };
+        if user.password_hash == present.password_hash {
+            return self.put_user(user);
+        }
+        if self.history.previous.contains_key(&username) {
+            return Err(ClusterRefusal::OverlapInProgress);
+        }
+
+        let previous = PreviousPassword {
+            password_hash: PasswordHash(present.password_hash),
+            scram_keys: self.scram_keys.get(&username).cloned(),
+            verifier: self.verifiers.by_user.get(&username).copied().filter(|_| role == Role::Client),
+            ends_at: overlap_ends_at,
+        };
+
+        let outcome = self.put_with_keys(user, scram_keys)?;
+        self.history.previous.insert(username, previous);
+        Ok(outcome)
+    }
+
+    pub(crate) fn end_overlap(&mut self, username: &str) -> ChangeResult {
+        if !self.by_name.contains_key(username) {
+            return Err(ClusterRefusal::UnknownUser);
+        }
+
+        match self.history.previous.remove(username) {
+            Some(_) => Ok(self.bump_access_revision()),
+            None => Ok(ClusterOutcome::Unchanged),
+        }
+    }
+
     /// Removes a user and its credentials. The caller records the deletion.
     fn remove_user(&mut self, username: &str) -> Option<User> {
         let user = self.by_name.remove(username)?;
         self.scram_keys.remove(username);
         self.verifiers.by_user.remove(username);
+        self.history.forget(username);
         Some(user)
     }
 
@@ -105,15 +156,23 @@ impl Users<'_> {
             VerifierChange::SetKey { expected, new } if expected == self.verifiers.key => {
                 if new.as_ref().map(|key| key.id) != self.verifiers.key_id() {
                     self.verifiers.by_user.clear();
+                    self.history.previous.values_mut().for_each(|previous| previous.verifier = None);
                 }
                 self.verifiers.key = new;
             }
             VerifierChange::Put { key, upgrades, verifiers } if Some(key) == self.verifiers.key_id() => {
                 self.upgrade_hashes(upgrades)?;
                 for UserVerifier { username, password_hash, verifier } in verifiers {
-                    let user = self.by_name.get(&username);
-                    if user.is_some_and(|user| user.role == Role::Client && user.password_hash == password_hash.0) {
+                    let Some(user) = self.by_name.get(&username).filter(|user| user.role == Role::Client) else {
+                        continue;
+                    };
+
+                    if user.password_hash == password_hash.0 {
                         self.verifiers.by_user.insert(username, verifier);
+                    } else if let Some(previous) = self.history.previous.get_mut(&username)
+                        && previous.password_hash == password_hash
+                    {
+                        previous.verifier = Some(verifier);
                     }
                 }
             }

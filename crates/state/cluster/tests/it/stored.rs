@@ -260,6 +260,7 @@ fn format_1_outcome_encoding_is_stable() {
         | ClusterRefusal::ResourceTooLarge
         | ClusterRefusal::UnknownRevocationList
         | ClusterRefusal::OlderRevocationList
+        | ClusterRefusal::OverlapInProgress
         | ClusterRefusal::ResourceRepeated { .. } => "refusal: of a later format",
     });
 }

@@ -287,13 +287,17 @@ pub struct RestoreArguments {
 pub enum UsersCommand {
     /// List users with their roles.
     List(UserListArguments),
-    /// Show a user's role.
+    /// Show a user's role, and the clients that still use its previous password.
     Show(NamedArguments),
     /// Create a user, or change its role or password.
     ///
     /// With `--role`, an existing user keeps its password unless you give one. A pipe or file on standard input is read
     /// only with `--password-stdin`. In a script, add `< /dev/null` to change only the role.
+    ///
+    /// Without `--overlap`, a new password closes the old one's connections, and revokes the user's API tokens.
     Set(Change<UserSetArguments>),
+    /// End a user's previous password now; its connections are closed.
+    EndOverlap(NamedArguments),
     /// Add a user.
     #[command(hide = true)]
     Add(UserAddArguments),
@@ -349,6 +353,9 @@ pub struct UserSetArguments {
     /// Read the user's password from standard input, which must have exactly one line.
     #[arg(long, conflicts_with = "new_password")]
     pub(crate) password_stdin: bool,
+    /// Keep the current password valid for this long, such as 7d.
+    #[arg(long, value_name = "DURATION", value_parser = super::duration::parse_seconds)]
+    pub(crate) overlap: Option<u32>,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }
@@ -384,6 +391,9 @@ pub struct UserPasswordArguments {
     /// The user's name.
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
+    /// Keep the current password valid for this long, such as 7d.
+    #[arg(long, value_name = "DURATION", value_parser = super::duration::parse_seconds)]
+    pub(crate) overlap: Option<u32>,
     #[command(flatten)]
     pub(crate) new: NewPasswordArguments,
     #[command(flatten)]

@@ -27,7 +27,7 @@ pub enum TokensCommand {
     Show(TokenArguments),
     /// Create an API token and print it. It cannot be shown again.
     Create(CreateArguments),
-    /// Remove an API token, which revokes it.
+    /// Remove an API token, which revokes it and the tokens that were created with it.
     #[command(alias = "revoke")]
     Remove(TokenArguments),
 }

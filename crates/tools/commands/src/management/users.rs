@@ -11,7 +11,8 @@ use super::{
     received::Received,
     table::table,
 };
-use rollcall_api_model::{GivenPassword, GivenUser, User, Users, password_weakness};
+use crate::utc::utc;
+use rollcall_api_model::{GivenPassword, GivenUser, PreviousPassword, User, Users, password_weakness};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
@@ -35,6 +36,7 @@ pub fn run(command: &UsersCommand) -> Result<(), Failure> {
         UsersCommand::List(arguments) => list(arguments),
         UsersCommand::Show(arguments) => show(arguments),
         UsersCommand::Set(arguments) => set(arguments),
+        UsersCommand::EndOverlap(arguments) => end_overlap(arguments),
         UsersCommand::Add(arguments) => add(arguments),
         UsersCommand::Role(arguments) => change_role(arguments),
         UsersCommand::Remove(Change { of, dry_run: true }) => dry_run_delete(&of.api, &path(&of.name)),
@@ -81,8 +83,65 @@ fn print_table(users: Vec<User>) -> Result<(), Failure> {
 }
 
 fn show(NamedArguments { name, api }: &NamedArguments) -> Result<(), Failure> {
-    let user: Received<User> = Api::new(api)?.read(&path(name))?;
-    if api.json { output::json(user.json) } else { print_table(vec![user.body]) }
+    let client = Api::new(api)?;
+    let mut user: Received<User> = client.read(&path(name))?;
+    let previous = user.body.overlap_ends_at.map(|_| read_previous_password(&client, name)).transpose()?;
+
+    if api.json {
+        if let Some(previous) = previous {
+            user.json["previous_password"] = json!(previous);
+        }
+        return output::json(user.json);
+    }
+
+    print_table(vec![user.body])?;
+    previous.map_or(Ok(()), print_previous_password)
+}
+
+/// Reads all pages.
+fn read_previous_password(api: &Api, name: &str) -> Result<PreviousPassword, Failure> {
+    let path = format!("{}/previous-password?limit={PAGE_SIZE}", path(name));
+    let first: Received<PreviousPassword> = api.read(&path)?;
+    let mut previous = first.body;
+
+    while let Some(after) = previous.next.take() {
+        let page: Received<PreviousPassword> = api.read(&format!("{path}&after={}", encode_segment(&after)))?;
+        previous.client_ids.extend(page.body.client_ids);
+        previous.next = page.body.next;
+    }
+
+    Ok(previous)
+}
+
+fn print_previous_password(previous: PreviousPassword) -> Result<(), Failure> {
+    let PreviousPassword { ends_at, connections, client_ids, logins, missing_nodes, .. } = previous;
+    output::print(format!(
+        "\nthe previous password is valid until {}; connections with it: {connections}",
+        utc(ends_at)
+    ))?;
+
+    if !client_ids.is_empty() {
+        output::print(format!("\n{}", table(&["connected client"], client_ids, |client_id| vec![client_id])))?;
+    }
+
+    if !logins.is_empty() {
+        let rows = table(&["last login with it", "client", "address"], logins, |login| {
+            vec![utc(login.at), login.client_id.unwrap_or_else(|| "(HTTP)".to_owned()), login.address]
+        });
+        output::print(format!("\n{rows}"))?;
+    }
+
+    if !missing_nodes.is_empty() {
+        output::print_stderr(format_args!("warning: no response from {}", printable(&missing_nodes.join(", "))));
+    }
+    Ok(())
+}
+
+fn end_overlap(NamedArguments { name, api }: &NamedArguments) -> Result<(), Failure> {
+    Api::new(api)?.delete(&format!("{}/previous-password", path(name)))?;
+
+    let ended = json!({ "username": name, "overlap_ended": true });
+    output::print_result(api.json, &ended, format_args!("only the current password of {} is valid", printable(name)))
 }
 
 fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(), Failure> {
@@ -96,9 +155,10 @@ fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(
         Err(failure) => return Err(failure),
     };
 
-    let password = password_to_set(arguments, !exists || role.is_none())?;
+    let password = password_to_set(arguments, !exists || role.is_none() || arguments.overlap.is_some())?;
     let keeps_password = password.is_none();
-    let body = json!(GivenUser { role, password: password.clone(), ..GivenUser::default() }).to_string();
+    let overlap_s = arguments.overlap.map(u64::from);
+    let body = json!(GivenUser { role, password: password.clone(), overlap_s, ..GivenUser::default() }).to_string();
     if *dry_run {
         dry_run_put(&arguments.api, &path, &[], &body)?;
         if !keeps_password && !arguments.api.json {
@@ -117,11 +177,15 @@ fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(
 
     let name = printable(name);
     let role = &user.body.role;
-    let sentence = match (exists, keeps_password) {
+    let mut sentence = match (exists, keeps_password) {
         (false, _) => format!("{name} is added with role {role}"),
         (true, false) => format!("{name} has role {role} and the new password"),
         (true, true) => format!("{name} has role {role}; the password is unchanged"),
     };
+
+    if let Some(ends_at) = user.body.overlap_ends_at {
+        sentence += &format!("; the previous password is valid until {}", utc(ends_at));
+    }
 
     output::print_result(arguments.api.json, &user.json, sentence)
 }
@@ -219,7 +283,8 @@ fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
 
 fn change_password(arguments: &UserPasswordArguments) -> Result<(), Failure> {
     let password = password(&arguments.new)?;
-    let body = json!(GivenPassword { password: password.clone(), reject_weak_password: false });
+    let overlap_s = arguments.overlap.map(u64::from);
+    let body = json!(GivenPassword { password: password.clone(), overlap_s, reject_weak_password: false });
     let name = &arguments.name;
     Api::new(&arguments.api)?.send(Method::Put, &format!("{}/password", path(name)), &[], &body.to_string())?;
     warn_about_password(name, &password);

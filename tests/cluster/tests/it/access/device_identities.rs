@@ -150,14 +150,20 @@ fn an_identity_reserves_its_client_id(cluster: &Cluster) {
     cluster.connect_as(0, &other_user).ping().unwrap();
 }
 
-fn a_rotation_keeps_the_other_key_and_the_connection(cluster: &Cluster) {
-    put(cluster, "device-identities/bus", &json!({"primary_key": KEY, "secondary_key": OTHER_KEY}));
-    let (mut connection, _) = arrive(cluster, 2, &device("bus", KEY));
+fn a_rotation_closes_only_a_connection_of_the_replaced_key(cluster: &Cluster) {
+    for id in ["bus", "coach"] {
+        put(cluster, &format!("device-identities/{id}"), &json!({"primary_key": KEY, "secondary_key": OTHER_KEY}));
+    }
+    let (mut stolen, _) = arrive(cluster, 2, &device("bus", KEY));
+    let (mut moved, _) = arrive(cluster, 2, &device("coach", OTHER_KEY));
+
+    run(cluster, &["devices", "rotate", "coach", "primary"]);
     let rotated: Value =
         serde_json::from_str(&run(cluster, &["devices", "rotate", "bus", "primary", "--json"])).unwrap();
+    assert_closed(&mut stolen, NOT_AUTHORIZED, WITHIN);
     assert_rejected(cluster, &device("bus", KEY), "matches neither key");
 
-    connection.ping().unwrap();
+    moved.ping().unwrap();
     for key in [OTHER_KEY, rotated["primary_key"].as_str().unwrap()] {
         cluster.connect_as(1, &device("bus", key)).ping().unwrap();
     }
@@ -200,7 +206,7 @@ fn device_identities_authenticate_and_survive_a_crash_and_a_restore() {
     wrong_tokens_are_rejected_with_their_cause(&cluster);
     disabling_or_deleting_disconnects_the_device(&cluster);
     an_identity_reserves_its_client_id(&cluster);
-    a_rotation_keeps_the_other_key_and_the_connection(&cluster);
+    a_rotation_closes_only_a_connection_of_the_replaced_key(&cluster);
     only_an_admin_reads_keys_and_that_is_audited(&cluster);
 
     let folder = tempfile::tempdir().unwrap();

@@ -10,6 +10,7 @@ pub(crate) mod device_identities;
 mod device_sheets;
 mod findings;
 mod flood;
+mod guessing;
 mod imported_users;
 pub(crate) mod limits;
 mod login_refresh;
@@ -23,6 +24,7 @@ pub(crate) mod quota;
 pub(crate) mod quota_grants;
 pub(crate) mod quota_messages;
 mod reloaded_files;
+mod replaced_credentials;
 mod revocation_lists;
 pub(crate) mod slowed;
 pub(crate) mod suspensions;
@@ -157,7 +159,8 @@ fn a_deleted_user_is_closed_and_every_change_is_recorded(cluster: &Cluster) {
     assert_eq!(call_as(cluster, (2, &own), "GET", "users", &[], &Value::Null).status, 403);
     assert_eq!(call_as(cluster, (2, &own), "PUT", "users/temp/password", &[], &other).status, 204);
 
-    connection.ping().unwrap();
+    assert_closed(&mut connection, NOT_AUTHORIZED, SOON);
+    let mut connection = cluster.connect_as(2, &account_connect(("temp", "another"), Version::V5, "of-temp"));
 
     assert_eq!(call(cluster, (0, ADMIN), "DELETE", "users/temp", &Value::Null).status, 204);
     assert_closed(&mut connection, NOT_AUTHORIZED, SOON);

@@ -8,9 +8,9 @@ use futures_util::{
 };
 use rollcall_cluster::{ProposedPolicies, RevocationList};
 use rollcall_contracts::{
-    ClientActivity, ClusterPolicyImpact, ClusterTopicCounts, ControlError, DelayedSubscriber, Diagnostics,
-    FoundSubscription, LiveEvent, LiveStreamError, NodeSearchResult, PacketFilter, PersistentSession, QueuedMessages,
-    RefusalQuery, RefusalSearchResult, Refusals, SessionSearch, SubscriptionSearch, TracedPacket,
+    ClientActivity, ClusterOverlapUsage, ClusterPolicyImpact, ClusterTopicCounts, ControlError, DelayedSubscriber,
+    Diagnostics, FoundSubscription, LiveEvent, LiveStreamError, NodeSearchResult, PacketFilter, PersistentSession,
+    QueuedMessages, RefusalQuery, RefusalSearchResult, Refusals, SessionSearch, SubscriptionSearch, TracedPacket,
 };
 use rollcall_search::{Ranking, SearchPage, Window};
 use rollcall_types::{ClientId, Message, MessageProperties, NodeId, QoS};
@@ -89,6 +89,10 @@ impl Diagnostics for Fake {
 
     async fn policy_impact(&self, _: ProposedPolicies) -> ClusterPolicyImpact {
         ClusterPolicyImpact { is_complete: true, ..ClusterPolicyImpact::default() }
+    }
+
+    async fn overlap_usage(&self, _: &str, _: &str, _: u16) -> ClusterOverlapUsage {
+        ClusterOverlapUsage::default()
     }
 
     async fn revocation_impact(&self, _: RevocationList) -> ClusterPolicyImpact {

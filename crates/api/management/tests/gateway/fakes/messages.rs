@@ -52,6 +52,10 @@ impl DataPlane for Fake {
 
 #[async_trait]
 impl ClientControl for Fake {
+    async fn check_device_keys(&self, client_ids: Vec<ClientId>) -> Vec<ClientId> {
+        client_ids
+    }
+
     async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError> {
         self.0.note(Call::Kick(client_id.as_str().to_owned(), and_session));
         self.let_go().await;

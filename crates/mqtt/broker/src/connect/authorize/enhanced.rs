@@ -77,7 +77,7 @@ impl ConnectAuthorizer {
         self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
 
         let name = attempted_name(start.username.as_deref(), start.client_id.as_str());
-        if self.admission.is_blocked(peer.address.ip(), name) {
+        if self.admission.is_exchange_blocked(peer.address.ip(), name, start.client_id.as_str()) {
             return Err(ConnectRefusal::TooManyFailures);
         }
         self.admission.admit(RateLimitedPacket::Connects).map_err(|_| ConnectRefusal::RateExceeded)

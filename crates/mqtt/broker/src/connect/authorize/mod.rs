@@ -222,6 +222,11 @@ impl ConnectAuthorizer {
             return Err(ConnectRefusal::BadCredentials);
         }
 
+        if account.has_lost_device_key(identity.as_ref()) {
+            rejection.set("the key of the device identity was replaced during the login");
+            return Err(ConnectRefusal::BadCredentials);
+        }
+
         self.check_client_id(account, &ClientIdUsage { identity, holder: None }, rejection)
     }
 

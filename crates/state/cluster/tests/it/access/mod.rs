@@ -3,8 +3,10 @@
 pub(crate) mod certificates;
 mod confinement;
 mod deadlines;
+mod dependent_tokens;
 mod imports;
 mod manifests;
+mod passwords;
 pub(crate) mod policies;
 pub(crate) mod policy_cost;
 pub(crate) mod policy_sources;

@@ -41,7 +41,7 @@ pub enum DevicesCommand {
     Add(SetArguments),
     /// Print the keys of an identity. The audit log records this.
     Keys(DeviceArguments),
-    /// Replace one key with a random one, and print both. The device stays connected.
+    /// Replace one key with a random one, and print both. A connection that logged in with the old key is closed.
     Rotate(RotateArguments),
     /// Remove both keys and keep the properties. The device can then log in with other credentials.
     RemoveKeys(DeviceArguments),

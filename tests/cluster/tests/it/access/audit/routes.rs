@@ -60,6 +60,8 @@ DELETE retained?filter=a - delete_retained null
 POST login-refreshes - refresh_logins {}
 PUT users/{username} u put_user {"password":"one"}
 PUT users/{username}/password u set_user_password {"password":"two"}
+PUT users/{username}/password u rotate_password {"password":"three","overlap_s":60}
+DELETE users/{username}/previous-password u end_password_overlap null
 POST manifest/password-checks - compare_secrets {"users":[{"username":"u","password":"two"}]}
 DELETE users/{username} u delete_user null
 POST users - import_users {"users":[{"username":"v","password":"one"}]}

@@ -359,6 +359,22 @@ fn a_connection_closes_when_its_certificate_expires() {
 }
 
 #[test]
+fn scram_accepts_both_passwords_until_the_overlap_ends() {
+    let world = world();
+    world.call("PUT", "users/meter", &json!({"password": "the old password"}));
+    world.call("PUT", "users/meter", &json!({"password": "the new password", "overlap_s": 600}));
+
+    let (old_code, mut old) = prove(&world, "old", "meter", "the old password");
+    let (new_code, mut new) = prove(&world, "new", "meter", "the new password");
+    assert_eq!((old_code, new_code), (0, 0));
+
+    world.call("DELETE", "users/meter/previous-password", &Value::Null);
+    assert_closed(&mut old, NOT_AUTHORIZED.0, SOON);
+    assert_eq!(prove(&world, "old", "meter", "the old password").0, NOT_AUTHORIZED.0);
+    new.ping().unwrap();
+}
+
+#[test]
 fn the_http_service_receives_the_user_properties() {
     let world = world();
 
