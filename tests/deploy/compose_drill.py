@@ -159,7 +159,7 @@ def images(engine, program):
     engine.add("debian:bookworm-slim", engine.debian(), 'CMD ["bash"]')
     files = {"/usr/local/bin/cargo": STAND_IN, "/opt/rollcall": program, **with_libraries("/usr/bin/strip")}
     engine.add_with("rust:1.100-bookworm", files)
-    changes = ['ENTRYPOINT ["/usr/bin/prometheus"]', "RUN mkdir /prometheus && chown 65534 /prometheus", "USER 65534:65534"]
+    changes = ['ENTRYPOINT ["/usr/bin/prometheus"]', "RUN mkdir /prometheus && chown 65534 /prometheus", "USER 65534"]
     engine.add_with("prom/prometheus:v3.5.0", with_libraries("/usr/bin/prometheus"), *changes)
 
 
@@ -167,7 +167,7 @@ def images_from_source(engine):
     """The same, with a build image that compiles: compiler and linker of Debian's, Rust and crates of this machine."""
     engine.add("debian:bookworm-slim", engine.debian(), 'CMD ["bash"]')
     add_builder(engine, "rust:1.100-bookworm")
-    changes = ['ENTRYPOINT ["/usr/bin/prometheus"]', "RUN mkdir /prometheus && chown 65534 /prometheus", "USER 65534:65534"]
+    changes = ['ENTRYPOINT ["/usr/bin/prometheus"]', "RUN mkdir /prometheus && chown 65534 /prometheus", "USER 65534"]
     engine.add_with("prom/prometheus:v3.5.0", with_libraries("/usr/bin/prometheus"), *changes)
 
 
