@@ -142,7 +142,8 @@ class Names(unittest.TestCase):
         self.assertNotIn("METRICS_TOKEN_FILE", json.dumps(rendered.job("check-settings")))
 
     def test_no_token_is_generated_beside_an_existing_secret(self) -> None:
-        for token, secret, expected in (("", "all", None), ("own", "", {"credentials": {"name": "own", "key": "token"}})):
+        own = {"credentials": {"name": "own", "key": "token"}}
+        for token, secret, expected in (("", "all", None), ("own", "", own)):
             monitor = {"enabled": True, "tokenSecret": token}
             rendered = Rendered({"secrets": {"existingSecret": secret}, "metrics": {"serviceMonitor": monitor}})
             (endpoint,) = rendered.one("ServiceMonitor")["spec"]["endpoints"]
