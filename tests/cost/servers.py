@@ -87,7 +87,7 @@ def start_rollcall(stack: ExitStack, clock: SlowClock, program: Path, logs: Path
             cluster = {{ seeds = {[f"{HOST}:{port}" for port in mesh]}, expect_nodes = {nodes}, secret = "bench" }}
             limits.messages_per_second = 30000000
             auth.bootstrap_users = [
-                {{ username = "{USER}", password = "{PASSWORD}", role = "viewer" }},
+                {{ username = "{USER}", password = "{PASSWORD}", role = "operator" }},
                 {{ username = "{ADMIN}", password = "{PASSWORD}", role = "admin" }},
             ]
             [listeners]

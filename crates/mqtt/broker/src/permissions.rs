@@ -2,9 +2,8 @@
 
 use crate::client_session::SessionIdentity;
 pub(crate) use rollcall_cluster::target_client;
-use rollcall_contracts::{Account, Admission, PermissionRequest};
+use rollcall_contracts::{Account, Admission, PermissionRequest, Role};
 use rollcall_inbox::SessionView;
-use rollcall_routing::split_shared;
 use rollcall_types::{ClientId, Message, QoS, Subscription};
 use std::net::IpAddr;
 
@@ -30,9 +29,7 @@ pub(crate) trait Permissions: Admission {
         !is_reserved(&message.topic) && self.is_action_allowed(account, &asked)
     }
 
-    /// Checks the filter without its `$share` prefix, because the group name does not affect permissions.
     fn may_subscribe(&self, account: &Account, client_id: &ClientId, filter: &str, qos: QoS, source: IpAddr) -> bool {
-        let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
         self.is_action_allowed(
             account,
             &PermissionRequest { qos, ..PermissionRequest::subscribe(client_id.as_str(), filter, source) },
@@ -50,8 +47,8 @@ pub(crate) trait Permissions: Admission {
         let mut levels =
             [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce].into_iter().filter(|level| *level >= qos);
         levels.any(|qos| self.is_action_allowed(account, &PermissionRequest { qos, ..request }))
-            // A point-to-point message needs no subscription.
-            || target_client(topic) == Some(client_id.as_str())
+            // A point-to-point message needs no subscription. A viewer could choose the client id to read it.
+            || (account.role != Role::Viewer && target_client(topic) == Some(client_id.as_str()))
     }
 
     fn belongs_to_deleted_user(&self, session: &SessionView) -> bool {

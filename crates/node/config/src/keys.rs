@@ -167,7 +167,7 @@ key("limits.pending_calls", U32, "Maximum pending calls to devices per node, cou
     key("auth.policy_default_effect", EFFECT, "The effect if no policy matches."),
     key("auth.filter_at_delivery", ValueKind::Boolean, "Whether to grant every non-shared subscription, and check the permission for each message instead. Use the same value on all nodes."),
     key("auth.password_verifiers", ValueKind::Boolean, "Whether users with role `client` get a replicated verifier, so that their logins need no password hash. Needs a cluster.secret of at least 16 bytes. Use the same value on all nodes: `false` deletes the verifiers."),
-    key("auth.isolate_clients", ValueKind::Boolean, "Whether a user with role `client` can query, watch and call only its own clients over HTTP. Use the same value on all nodes."),
+    key("auth.isolate_clients", ValueKind::Boolean, "Whether every user with role `client` can query, watch and call only its own clients over HTTP, even if no policy gives it topics of its own. Use the same value on all nodes."),
     key("auth.protect_metrics", ValueKind::Boolean, "Whether `/metrics` rejects a request without credentials, instead of hiding names."),
     key("auth.metrics_token", ValueKind::Secret, "A bearer token that can only read `/metrics`, with all names: at least 32 random characters."),
     key("auth.metrics_token_file", ValueKind::Path, "File that contains the token, in place of auth.metrics_token."),

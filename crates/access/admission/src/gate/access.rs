@@ -2,7 +2,7 @@
 //! policies.
 
 use crate::{Admission, ClientIdBinding, accounts::cluster_role};
-use rollcall_cluster::{AccessRequest, Action, AnonymousAccess, CompiledPolicies, Policy};
+use rollcall_cluster::{AccessRequest, Action, AnonymousAccess, CompiledPolicies, DecidedBy, Policy, Role};
 use rollcall_contracts::{Account, AccountOrigin, PermissionCheck, PermissionRequest};
 
 /// The name of the deciding check that is reported when a block rule denies a client.
@@ -59,21 +59,7 @@ impl Admission {
         // The user's permissions may have been reloaded since the login.
         let refreshed = account.refreshed();
         let account = refreshed.as_deref().unwrap_or(account);
-        let access_request = AccessRequest {
-            action: request.action,
-            resource: request.resource,
-            client_id: request.client_id,
-            username: &account.username,
-            role: cluster_role(account.role),
-            ip: request.source.to_canonical(),
-            qos: request.qos,
-            retain: request.retain,
-            superuser: account.superuser,
-            credential_rules: account.own_rules.as_deref().map(|rules| rules.for_payload(request.payload_bytes)),
-            certificate: account.certificate.as_deref(),
-        };
-
-        let decision = self.decide(policies, access_request, account);
+        let decision = self.decide(policies, access_request(account, request), account, request.is_shared);
         with_verdict(decision.allowed, decision.by.name(), decision.rule)
     }
 
@@ -82,6 +68,7 @@ impl Admission {
         policies: &'p CompiledPolicies,
         request: AccessRequest<'p>,
         account: &Account,
+        is_shared: bool,
     ) -> rollcall_cluster::Decision<'p> {
         if account.origin == AccountOrigin::Anonymous {
             let access = if self.config.restrict_anonymous {
@@ -96,6 +83,11 @@ impl Admission {
         let mut role = request.role;
         if request.action != Action::Connect && account.origin == AccountOrigin::StoredUser {
             role = self.users.current_role(&account.username, role);
+        }
+
+        // A member takes messages away from the other members.
+        if is_shared && role == Role::Viewer {
+            return rollcall_cluster::Decision { allowed: false, by: DecidedBy::Role, rule: None };
         }
 
         policies.decide(&AccessRequest { role, ..request })
@@ -113,6 +105,22 @@ impl Admission {
                 certificate.and_then(|fields| fields.common_name.as_deref()) == Some(client_id)
             }
         }
+    }
+}
+
+pub(crate) fn access_request<'a>(account: &'a Account, request: &PermissionRequest<'a>) -> AccessRequest<'a> {
+    AccessRequest {
+        action: request.action,
+        resource: request.resource,
+        client_id: request.client_id,
+        username: &account.username,
+        role: cluster_role(account.role),
+        ip: request.source.to_canonical(),
+        qos: request.qos,
+        retain: request.retain,
+        superuser: account.superuser,
+        credential_rules: account.own_rules.as_deref().map(|rules| rules.for_payload(request.payload_bytes)),
+        certificate: account.certificate.as_deref(),
     }
 }
 

@@ -22,7 +22,10 @@ use crate::{
         upgrade::UpgradeQueue,
         verification::LoginQueue,
     },
-    gate::{access::BLOCK_RULE, chain::ChainEntry},
+    gate::{
+        access::{BLOCK_RULE, access_request},
+        chain::ChainEntry,
+    },
     guess_limit::{Attempt, Caller, Scope},
     hashing::{pool::HashPool, queue::Class},
     metrics::AdmissionMetrics,
@@ -48,8 +51,6 @@ use tokio::sync::Semaphore;
 const BLOCKED_DATABASE_LOGINS_MAX: usize = 64;
 /// Further rejections are sent at once, so that they leave the pending CONNECTs to valid logins.
 const DELAYED_REJECTIONS_MAX: usize = 1024;
-/// The user name recorded for changes made by a caller that authenticated with the cluster secret.
-const SECRET_HOLDER: &str = "cluster-secret";
 /// The name under which failures are counted when the request has no user name.
 const NO_NAME: &str = "";
 
@@ -366,9 +367,7 @@ impl rollcall_contracts::Admission for Admission {
         // A caller on this machine may instead prove that it knows a cluster secret, and then acts as an admin.
         let is_proven_by_header = |secret: &String| secret_proof::is_valid_proof(authorization, secret);
         if source.to_canonical().is_loopback() && self.cluster_secrets.iter().any(is_proven_by_header) {
-            // The cluster secret has no origin of its own. Its holder is treated like the holder of an API token.
-            let origin = AccountOrigin::ApiToken;
-            return Ok(Arc::new(Account { origin, ..Account::new(SECRET_HOLDER.to_owned(), Role::Admin) }));
+            return Ok(Arc::new(Account::secret_holder()));
         }
 
         // Until this node has caught up with the stored tokens, an unknown token may still be valid.
@@ -394,6 +393,11 @@ impl rollcall_contracts::Admission for Admission {
 
     fn is_action_allowed(&self, account: &Account, request: &PermissionRequest<'_>) -> bool {
         self.authorize_with(account, request, |allowed, _, _| allowed)
+    }
+
+    fn has_own_topics(&self, account: &Account, source: SourceAddress) -> bool {
+        let request = access_request(account, &PermissionRequest::connect(None, source));
+        !self.config.conformance && self.users.policies().has_own_topics(&request)
     }
 
     fn with_policies(&self, policies: &[rollcall_cluster::Policy]) -> rollcall_contracts::PermissionCheck<'_> {

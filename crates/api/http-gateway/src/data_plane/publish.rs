@@ -16,6 +16,7 @@ use crate::{
         body,
         client_id_path::{BadClientId, percent_decoded},
         connection_number::default_client_id,
+        visibility::limits_publishing,
     },
     response::uncached_response,
     route::{Route, topic_segment},
@@ -59,7 +60,7 @@ pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Res
 
     // The response says whether a subscription matched, which can reveal that a device is online. A caller that may
     // see only some clients therefore does not get that header.
-    let may_report_match = !worker.visibility(&publisher.account, request).is_limited();
+    let may_report_match = !limits_publishing(&worker.deps, &publisher.account);
     let future = pin!(worker.deps.data_plane.clone().publish(publisher, message));
     let outcome = InRuntime { runtime: &worker.deps.runtime, future }.await?;
     Ok(publish_response(message_id, may_report_match.then_some(outcome.matched)))

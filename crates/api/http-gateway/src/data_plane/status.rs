@@ -56,7 +56,7 @@ pub(crate) async fn handle(
     // A plain query joins the worker's next batch.
     let Some(LongPoll { online: awaited_online, timeout }) = long_poll else {
         charge_quota(worker)?;
-        if is_limited(&worker.deps, &account) {
+        if is_limited(&worker.deps, &account, authentication::source_address(request)) {
             // This caller may see only some clients, and gets 404 for any other client. The check is boxed, so that
             // the future of an unrestricted query stays small.
             Box::pin(worker.visibility(&account, request).require(&client_id, USER_NOT_KNOWN)).await?;

@@ -12,7 +12,7 @@ use crate::{
         connection_number::default_client_id,
         parameters::query_client_id,
         route_access::RouteAccess,
-        visibility::{Visibility, is_isolated},
+        visibility::{ASSIGNED_CLIENT_ID, Visibility, is_isolated},
     },
     route::Route,
 };
@@ -35,8 +35,6 @@ const TOKEN_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The topic filter that matches all client events.
 const ALL_EVENTS: &str = "$events/#";
 const ALL_ALERTS: &str = "$rollcall-alerts/#";
-/// Stands for the id of any request that names none.
-const ASSIGNED_CLIENT_ID: &str = "http-0";
 const FORBIDDEN_ALERTS: Problem = Problem::new(
     StatusCode::FORBIDDEN,
     "not_authorized",
@@ -75,7 +73,7 @@ async fn check_read(
     subscription: PermissionRequest<'_>,
     denied: Problem,
 ) -> Result<(), Problem> {
-    if is_isolated(parts, account) {
+    if parts.isolate_clients && account.role == Role::Client {
         return Err(ISOLATED);
     }
 
@@ -83,7 +81,7 @@ async fn check_read(
         account.role >= Role::Viewer
             || parts.admission.is_action_allowed(account, &PermissionRequest { client_id, ..subscription })
     };
-    if !is_allowed(subscription.client_id) {
+    if !is_allowed(subscription.client_id) || is_isolated(parts, account, subscription.source) {
         return Err(denied);
     }
 

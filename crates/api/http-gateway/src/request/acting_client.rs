@@ -4,7 +4,11 @@ use crate::{
     config::Dependencies,
     error_response::Problem,
     in_runtime::InRuntime,
-    request::{authentication::source_address, connection_number::default_client_id, visibility::Visibility},
+    request::{
+        authentication::source_address,
+        connection_number::default_client_id,
+        visibility::{Visibility, limits_publishing},
+    },
 };
 use actix_http::Request;
 use rollcall_contracts::{Account, ClientIdRules, ConnectPermission, Role, StatusError};
@@ -33,7 +37,7 @@ pub(crate) async fn check_client_id(
 
     // The node has chosen this id. An MQTT client that takes it must not block the caller.
     let is_assigned = client_id.as_str() == default_client_id(request);
-    if !is_assigned {
+    if !is_assigned && limits_publishing(deps, account) {
         // Otherwise the checks below would show whether a hidden client id is in use.
         Visibility::new(deps, account, source_address(request)).require(client_id, None).await?;
     }

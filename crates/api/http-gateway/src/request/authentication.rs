@@ -11,6 +11,7 @@ use actix_http::{
     Request,
     header::{AUTHORIZATION, HeaderValue},
 };
+use rollcall_cluster::BlockKind;
 use rollcall_contracts::{Account, AuthError, PermissionRequest, Role, SourceAddress};
 use rollcall_resources::sso::{JWT_BYTES_MAX, JWT_TOO_LARGE};
 use rollcall_types::{CLIENT_ID_BYTES_MAX, ClientId};
@@ -19,8 +20,8 @@ use std::{net::Ipv4Addr, pin::pin, sync::Arc};
 /// The value of `decided_by` in a [`rollcall_contracts::Explanation`] when a block rule made the decision.
 const BLOCK_RULE: &str = "block_rule";
 
-/// Authenticates a request that changes state, such as a publish. A bearer token must also have the operator role.
-/// Without that rule, a policy that allows every user to publish would let a read-only token publish too.
+/// Authenticates a request that changes state, such as a publish. Role `viewer` may make none, whatever the
+/// policies allow.
 pub(crate) async fn authenticate_writer(
     deps: &Dependencies,
     request: &Request,
@@ -39,6 +40,12 @@ pub(crate) async fn authenticate_writer(
 
     if is_token && account.role < Role::Operator {
         return Err(Problem::ROLE_TOO_LOW.with_detail("a token needs role operator to publish or to call a device"));
+    }
+
+    if account.role == Role::Viewer {
+        return Err(
+            Problem::ROLE_TOO_LOW.with_detail("role viewer only reads; this call needs role client or operator")
+        );
     }
 
     Ok(account)
@@ -84,9 +91,24 @@ pub async fn authenticate(deps: &Dependencies, request: &Request) -> Result<Arc<
     authenticate_credentials(deps, authorization, certificate, client_id.as_ref(), source, request.conn_data()).await
 }
 
-/// Returns true if a block rule matches this user or source address.
+/// Returns true if a block rule keeps this caller out of the admin port.
+///
+/// A rule for an address spares administrators, because its author cannot know where they connect from. No rule applies
+/// to the holder of the cluster secret, who repairs a lockout.
 pub fn is_blocked(deps: &Dependencies, account: &Account, source: SourceAddress) -> bool {
-    deps.admission.explain(account, &PermissionRequest::connect(None, source)).decided_by == BLOCK_RULE
+    let explanation = deps.admission.explain(account, &PermissionRequest::connect(None, source));
+    if explanation.decided_by != BLOCK_RULE || account.is_secret_holder() {
+        return false;
+    }
+
+    // Rules for users are evaluated first, so none of them matches if a rule for an address is reported.
+    let mut is_for_address = false;
+    deps.access.inspect_state(&mut |state| {
+        let rule = explanation.rule.as_ref().and_then(|name| state.access().block_rules().get(name));
+        is_for_address = rule.is_some_and(|rule| rule.kind == BlockKind::Address);
+    });
+
+    !(is_for_address && account.role == Role::Admin && account.restriction.is_unrestricted())
 }
 
 pub fn source_address(request: &Request) -> SourceAddress {

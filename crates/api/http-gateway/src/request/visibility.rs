@@ -1,24 +1,45 @@
-//! Decides which clients a caller may know of: all, the members of its fleets, or under `auth.isolate_clients` its own.
+//! Decides which clients a caller may know of: all, the members of its fleets, or if it is isolated its own.
 //!
 //! A hidden client and one that does not exist both get 404. Reporting them as offline would be wrong for the first.
 
 use crate::{config::Dependencies, error_response::Problem, in_runtime::InRuntime};
-use rollcall_contracts::{Account, AccountOrigin, ConnectPermission, Role, SourceAddress, StatusError};
+use rollcall_contracts::{
+    Account, AccountOrigin, ConnectPermission, PermissionRequest, Role, SourceAddress, StatusError,
+};
 use rollcall_resources::FleetKind;
 use rollcall_types::ClientId;
 use std::pin::pin;
 
 const NOT_IN_FLEETS: &str = "the fleets of this credential have no device with this client id";
-const NOT_OWN: &str = "this user has no client with this id, and auth.isolate_clients hides those of other users";
+const NOT_OWN: &str = "this user has no client with this id, and is isolated from those of other users: by \
+    auth.isolate_clients, or by a policy with a variable unless it may also subscribe to $events/#";
+/// Stands for the id of any request that names none.
+pub const ASSIGNED_CLIENT_ID: &str = "http-0";
+/// A subscriber of one of these filters learns about other clients anyway.
+const ABOUT_ALL_CLIENTS: [&str; 3] = ["#", "$events/#", "$rollcall-alerts/#"];
 
 /// Returns true if the caller may know only of its own clients.
-pub(crate) fn is_isolated(deps: &Dependencies, account: &Account) -> bool {
-    deps.isolate_clients && account.role == Role::Client
+pub(crate) fn is_isolated(deps: &Dependencies, account: &Account, source: SourceAddress) -> bool {
+    if account.role != Role::Client {
+        return false;
+    }
+
+    let may_subscribe = |filter| {
+        deps.admission.is_action_allowed(account, &PermissionRequest::subscribe(ASSIGNED_CLIENT_ID, filter, source))
+    };
+    deps.isolate_clients
+        || (deps.admission.has_own_topics(account, source) && !ABOUT_ALL_CLIENTS.into_iter().any(may_subscribe))
+}
+
+/// Returns true if a publish must reveal nothing about other clients. Isolation by a policy does not go that far,
+/// because MQTT shows the same to such a device, and it may publish under a client id that has never connected.
+pub(crate) fn limits_publishing(deps: &Dependencies, account: &Account) -> bool {
+    account.restriction.fleets.is_some() || (deps.isolate_clients && account.role == Role::Client)
 }
 
 /// Returns true if any client can be hidden from the caller.
-pub(crate) fn is_limited(deps: &Dependencies, account: &Account) -> bool {
-    account.restriction.fleets.is_some() || is_isolated(deps, account)
+pub(crate) fn is_limited(deps: &Dependencies, account: &Account, source: SourceAddress) -> bool {
+    account.restriction.fleets.is_some() || is_isolated(deps, account, source)
 }
 
 /// One caller's view of the clients. It reads nothing for a caller that sees all of them.
@@ -35,7 +56,7 @@ impl<'a> Visibility<'a> {
     }
 
     pub(crate) fn is_limited(self) -> bool {
-        is_limited(self.deps, self.account)
+        is_limited(self.deps, self.account, self.source)
     }
 
     /// Fails with 404 unless the client is visible. See `are_visible` for `user`.
@@ -69,7 +90,7 @@ impl<'a> Visibility<'a> {
             _ => vec![true; clients.len()],
         };
 
-        if is_isolated(self.deps, self.account) {
+        if is_isolated(self.deps, self.account, self.source) {
             for (is_visible, (client_id, user)) in visible.iter_mut().zip(clients) {
                 *is_visible = *is_visible && self.is_own(client_id, *user).await?;
             }
@@ -112,6 +133,10 @@ impl<'a> Visibility<'a> {
     }
 
     fn not_found(self) -> Problem {
-        Problem::NO_SUCH_CLIENT.with_detail(if is_isolated(self.deps, self.account) { NOT_OWN } else { NOT_IN_FLEETS })
+        Problem::NO_SUCH_CLIENT.with_detail(if self.account.restriction.fleets.is_some() {
+            NOT_IN_FLEETS
+        } else {
+            NOT_OWN
+        })
     }
 }

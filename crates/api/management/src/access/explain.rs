@@ -75,6 +75,7 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
         action,
         client_id: given.client_id.as_deref(),
         resource: topic,
+        is_shared: action == Action::Sub && rollcall_types::split_shared(topic).is_some(),
         qos,
         retain: given.retain,
         payload_bytes: 0,

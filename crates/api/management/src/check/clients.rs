@@ -145,12 +145,12 @@ pub(super) async fn of_block_rule(live: &Live, changes: &ChangeSet) -> Vec<Chang
     [online.disconnected(BLOCK_RULES, &rule.name), locked_out, incomplete].into_iter().flatten().collect()
 }
 
-/// The default policy denies the broker's own topics to the role `client`.
+/// The default policy denies the broker's own topics to the role `client`, and all others to the role `viewer`.
 pub(super) async fn of_demoted_users(live: &Live, changes: &ChangeSet) -> Vec<ChangeFinding> {
     let mut findings = Vec::new();
-    for (name, (_, role)) in &changes.roles {
-        if *role == Role::Client {
-            findings.extend(match count_suspended(live, name).await {
+    for (name, (before, after)) in &changes.roles {
+        if before.is_some() && *after <= Role::Viewer {
+            findings.extend(match count_suspended(live, name, *after).await {
                 Some(0) => None,
                 Some(count) => Some(ChangeFinding::warning(
                     "subscriptions_suspended",
@@ -166,7 +166,7 @@ pub(super) async fn of_demoted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
     findings
 }
 
-async fn count_suspended(live: &Live, username: &str) -> Option<u64> {
+async fn count_suspended(live: &Live, username: &str, role: Role) -> Option<u64> {
     let mut addresses = BTreeMap::<ClientId, IpAddr>::new();
     let filter = ClientFilter { username: Some(username.to_owned()), ..ClientFilter::default() };
     visit_clients(live, filter, |FoundClient { summary, address }| {
@@ -174,13 +174,15 @@ async fn count_suspended(live: &Live, username: &str) -> Option<u64> {
     })
     .await?;
 
-    let [before, after] = [AccountRole::Viewer, AccountRole::Client].map(|role| Account::new(username, role));
+    // Role `operator` stands for any other role, because it may subscribe to all that they may.
+    let (role, text) = if role == Role::Client { (AccountRole::Client, "$") } else { (AccountRole::Viewer, "") };
+    let [before, after] = [AccountRole::Operator, role].map(|role| Account::new(username, role));
     let mut count = 0_u64;
     let mut next = None;
     let _slot = live.query(live.search_slots.acquire()).await?;
 
     loop {
-        let search = SubscriptionSearch { text: SearchText::new("$"), ..SubscriptionSearch::default() };
+        let search = SubscriptionSearch { text: SearchText::new(text), ..SubscriptionSearch::default() };
         let window = Window::new(false, next, PAGE_ROWS);
         let found = live.query(live.deps.diagnostics.search_subscriptions(search, window)).await?;
         for row in &found.page.rows {

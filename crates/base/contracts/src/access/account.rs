@@ -53,6 +53,9 @@ impl fmt::Debug for Credential {
     }
 }
 
+/// The user name recorded for changes made by a caller that authenticated with the cluster secret.
+const SECRET_HOLDER: &str = "cluster-secret";
+
 /// An authenticated user. Its `Debug` output contains no secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Account {
@@ -126,6 +129,18 @@ impl Account {
         let Some(Credential::DeviceKey(key)) = &self.credential else { return false };
 
         identity.is_none_or(|identity| identity.keys().all(|valid| *valid != **key))
+    }
+
+    /// Creates the administrator that a caller becomes by proving a cluster secret.
+    #[must_use]
+    pub fn secret_holder() -> Self {
+        Account { origin: AccountOrigin::ApiToken, ..Account::new(SECRET_HOLDER, Role::Admin) }
+    }
+
+    /// The names of all other accounts with this origin have a prefix, such as `token:`.
+    #[must_use]
+    pub fn is_secret_holder(&self) -> bool {
+        self.origin == AccountOrigin::ApiToken && self.username == SECRET_HOLDER
     }
 
     /// Returns the account that replaces this one, if a refresh has changed the permissions since the login.

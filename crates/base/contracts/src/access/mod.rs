@@ -110,6 +110,8 @@ pub struct PermissionRequest<'a> {
     pub client_id: Option<&'a str>,
     /// The topic of a publish, or the filter of a subscription without its `$share/group/` prefix. Empty for a connect.
     pub resource: &'a str,
+    /// True for a shared subscription.
+    pub is_shared: bool,
     /// QoS of the publish or subscription.
     pub qos: QoS,
     /// RETAIN flag of the publish.
@@ -126,6 +128,7 @@ impl<'a> PermissionRequest<'a> {
             action: Action::Connect,
             client_id,
             resource: "",
+            is_shared: false,
             qos: QoS::AtMostOnce,
             retain: false,
             payload_bytes: 0,
@@ -143,12 +146,15 @@ impl<'a> PermissionRequest<'a> {
         }
     }
 
-    /// Creates a request to subscribe with QoS 0.
+    /// Creates a request to subscribe with QoS 0. The filter may be that of a shared subscription.
     #[must_use]
     pub fn subscribe(client_id: &'a str, filter: &'a str, source: SourceAddress) -> Self {
+        let shared = rollcall_types::split_shared(filter);
+
         PermissionRequest {
             action: Action::Sub,
-            resource: filter,
+            resource: shared.map_or(filter, |(_, topics)| topics),
+            is_shared: shared.is_some(),
             ..PermissionRequest::connect(Some(client_id), source)
         }
     }
@@ -214,6 +220,11 @@ pub trait Admission: Send + Sync + 'static {
 
     /// Returns true if policies and client id binding allow the action. Block rules also apply to a connect.
     fn is_action_allowed(&self, account: &Account, asked: &PermissionRequest<'_>) -> bool;
+
+    /// Returns true if an ACL, or a policy with a variable in its topics, separates the user from others.
+    fn has_own_topics(&self, _account: &Account, _source: SourceAddress) -> bool {
+        false
+    }
 
     /// Returns the decision of [`Admission::is_action_allowed`] and the rule that made it.
     fn explain(&self, account: &Account, asked: &PermissionRequest<'_>) -> Explanation;

@@ -7,7 +7,7 @@ use crate::{
     delivery::shared::SharedDispatcher,
     resources::Resources,
 };
-use rollcall_contracts::{Account, UnservedGroup};
+use rollcall_contracts::{Account, Role, UnservedGroup};
 use rollcall_session::Delivery;
 use rollcall_types::QoS;
 use std::{
@@ -46,6 +46,11 @@ impl ReadCheckSelector {
         };
         if checks_every_topic {
             return Some(self.every_topic.clone());
+        }
+
+        // Point-to-point messages arrive without a subscription, so the check at SUBSCRIBE does not cover them.
+        if account.role == Role::Viewer {
+            return Some(self.resumed_login.clone());
         }
 
         match account.login {

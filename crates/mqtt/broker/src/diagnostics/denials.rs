@@ -6,7 +6,6 @@ use crate::{
     record_fields::truncated,
 };
 use rollcall_contracts::{Account, Admission, Explanation, PermissionRequest, RefusalDetail, RefusedAction};
-use rollcall_routing::split_shared;
 use rollcall_types::{Message, Subscription};
 use std::net::IpAddr;
 
@@ -69,10 +68,9 @@ impl<'a> Requester<'a> {
     }
 
     pub(crate) fn subscribe_denied(&self, Subscription { filter, qos, .. }: &Subscription) -> Denial {
-        let resource = split_shared(filter).map_or(filter.as_str(), |(_, filter)| filter);
         let (explanation, from) = self.explain(&PermissionRequest {
             qos: *qos,
-            ..PermissionRequest::subscribe(self.client_id, resource, self.source)
+            ..PermissionRequest::subscribe(self.client_id, filter, self.source)
         });
         let why = format!("not authorized: {} subscribing to {:?}{from}", verdict(&explanation), truncated(filter));
         with_rule(Denial::new(RefusedAction::Subscribe, "subscribe_denied", Some(filter), why), explanation)

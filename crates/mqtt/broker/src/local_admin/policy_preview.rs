@@ -7,7 +7,7 @@ use crate::{
 };
 use rollcall_cluster::{ProposedPolicies, PublishProbe, RevocationList};
 use rollcall_contracts::{Admission, InboxLog, PermissionCheck, PermissionRequest, PolicyImpact};
-use rollcall_types::{ClientId, InboxGroup, Subscription, split_shared};
+use rollcall_types::{ClientId, InboxGroup, Subscription};
 use std::{net::IpAddr, time::Duration};
 use tokio::{task::yield_now, time::timeout};
 
@@ -133,8 +133,7 @@ impl Comparison<'_> {
         };
 
         for Subscription { filter, qos, .. } in &client.subscriptions {
-            let shared = split_shared(filter).map(|(_, topics)| topics);
-            let request = PermissionRequest::subscribe(id, shared.unwrap_or(filter), source);
+            let request = PermissionRequest::subscribe(id, filter, source);
             match self.new_decision(client, PermissionRequest { qos: *qos, ..request }) {
                 Some(true) => impact.subscriptions_resumed += 1,
                 Some(false) => impact.subscriptions_suspended += 1,

@@ -162,7 +162,7 @@ fn configuration(name: &str, data: &Path, ports: NodePorts, all: &[NodePorts]) -
          secret = \"the secret of the demo\"\n\
          [listeners]\nmqtt = \"127.0.0.1:{mqtt}\"\nhttp = \"127.0.0.1:{http}\"\nadmin = \"127.0.0.1:{admin}\"\n\
          mesh = \"127.0.0.1:{mesh}\"\n\
-         [[auth.bootstrap_users]]\nusername = \"{USERNAME}\"\npassword = \"{PASSWORD}\"\nrole = \"viewer\"\n\
+         [[auth.bootstrap_users]]\nusername = \"{USERNAME}\"\npassword = \"{PASSWORD}\"\nrole = \"operator\"\n\
          [[auth.bootstrap_users]]\nusername = \"{ADMIN_USERNAME}\"\npassword = \"{ADMIN_PASSWORD}\"\nrole = \"admin\"\n"
     )
 }

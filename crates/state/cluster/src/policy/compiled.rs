@@ -2,7 +2,7 @@
 
 use super::rule::Rule;
 use super::{Action, Effect, Policy, PolicyError};
-use super::{confinement::Confinement, index::RuleIndex, request::AccessRequest};
+use super::{confinement::Confinement, index::RuleIndex, isolation::OwnTopics, request::AccessRequest};
 use crate::Role;
 use rollcall_expression::ClientInfo;
 
@@ -77,6 +77,7 @@ pub struct CompiledPolicies {
     index: RuleIndex,
     /// `None` in a cluster that has not adopted [`rollcall_types::formats::CONFINING_POLICIES`].
     confinement: Option<Confinement>,
+    own_topics: OwnTopics,
     default_effect: Effect,
     uses_implicit_default: bool,
     compile_errors: Vec<(String, PolicyError)>,
@@ -110,6 +111,7 @@ impl CompiledPolicies {
             index: RuleIndex::build(&rules),
             rules,
             confinement: Some(Confinement::new(policies)),
+            own_topics: OwnTopics::new(policies),
             default_effect,
             uses_implicit_default: policies.is_empty(),
             compile_errors,
@@ -128,13 +130,10 @@ impl CompiledPolicies {
         CompiledPolicies { confinement: self.confinement.filter(|_| is_confining), ..self }
     }
 
-    /// Returns true if an allow policy names the client of this request, or its login brought an ACL. The action and
-    /// the topic do not matter.
+    /// Returns true if an ACL, or a policy with a variable in its topics, separates the user of this request from others.
     #[must_use]
-    pub fn confines(&self, request: &AccessRequest<'_>) -> bool {
-        let request = AccessRequest { action: Action::Sub, ..*request };
-        let is_named = |all: &Confinement| all.policy_for(&request, request.username.is_empty()).is_some();
-        request.credential_rules.is_some() || self.confinement.as_ref().is_some_and(is_named)
+    pub fn has_own_topics(&self, request: &AccessRequest<'_>) -> bool {
+        self.confinement.is_some() && (request.credential_rules.is_some() || self.own_topics.contains(request))
     }
 
     #[must_use]

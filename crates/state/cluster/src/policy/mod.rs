@@ -11,6 +11,7 @@ mod confinement;
 mod credentials;
 mod forwarded_for;
 mod index;
+mod isolation;
 mod modifier;
 mod network;
 mod point_to_point;

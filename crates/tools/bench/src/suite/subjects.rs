@@ -136,7 +136,7 @@ async fn start_rollcall(program: &Path, mut processes: Processes, layout: Layout
     let partitions = layout.partitions.map(|count| format!("partitions = {count}\n")).unwrap_or_default();
     let summary = if layout.has_summary { "route_summaries = [\"cmd/#\"]\n" } else { "" };
 
-    let role = if layout.has_device_users { "admin" } else { "viewer" };
+    let role = if layout.has_device_users { "admin" } else { "operator" };
     let (username, password) = LOGIN;
     let mut pids = Vec::new();
     for node in 0..usize::from(nodes) {

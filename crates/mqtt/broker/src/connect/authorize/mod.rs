@@ -22,8 +22,8 @@ use crate::{
 };
 use rollcall_contracts::{
     Account, Admission, AuthError, CapacityLimit, ClientIdDenial, ClientIdUsage, ConnectPermission, DeviceIdentities,
-    EnhancedAuthenticator, LeaseGate, PresentedCredentials, RateLimitedPacket, RefusedAction, RejectionReason,
-    attempted_name,
+    EnhancedAuthenticator, LeaseGate, PresenceStore, PresentedCredentials, RateLimitedPacket, RefusedAction,
+    RejectionReason, Role, attempted_name,
 };
 use rollcall_session::{ConnectRefusal, ConnectRequest};
 use rollcall_types::{ClientId, Epoch, Will};
@@ -53,6 +53,7 @@ pub struct ConnectAuthorizer {
     metrics: Arc<Metrics>,
     lease: Arc<dyn LeaseGate>,
     admission: Arc<dyn Admission>,
+    store: Arc<dyn PresenceStore>,
     registry: Arc<Registry>,
     sockets: Arc<Sockets>,
     expiries: Arc<CredentialExpiries>,
@@ -78,6 +79,7 @@ impl ConnectAuthorizer {
             metrics: resources.metrics.clone(),
             lease: resources.lease.clone(),
             admission: resources.admission.clone(),
+            store: resources.store.clone(),
             registry: resources.registry.clone(),
             sockets: resources.sockets.clone(),
             expiries: resources.expiries.clone(),
@@ -130,6 +132,9 @@ impl ConnectAuthorizer {
         }
 
         let identity = self.check_identity(&request.client_id, &account, rejection).await?;
+        if account.role == Role::Viewer {
+            Box::pin(self.check_viewer_id(&request.client_id, &account, identity.has_identity, rejection)).await?;
+        }
 
         // Count only authorized CONNECTs, so that an attacker cannot lock a client out by using its id.
         if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
@@ -171,6 +176,27 @@ impl ConnectAuthorizer {
         self.check_client_id(account, &usage, rejection)?;
         let identity = usage.identity.as_ref();
         Ok(IdentityCheck { has_identity: identity.is_some(), is_bound: rules.binds(account, identity) })
+    }
+
+    /// Keeps a viewer from a device's client id, where its connection would change the device's status.
+    async fn check_viewer_id(
+        &self,
+        client_id: &ClientId,
+        account: &Account,
+        has_identity: bool,
+        rejection: &RejectionReason,
+    ) -> Result<(), ConnectRefusal> {
+        let last_claim = self.store.last_claim(client_id.clone()).await;
+        let last_claim = last_claim.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
+        if !has_identity && last_claim.is_none_or(|claim| *claim.username == account.username) {
+            return Ok(());
+        }
+
+        let refusal = ConnectRefusal::OtherAccount;
+        let cause = "a viewer cannot use the client id of a device identity or of another user; choose another id";
+        let Denial { why, detail } = Denial::new(RefusedAction::Connect, refusal.name(), None, cause.to_owned());
+        rejection.set_denied(why, detail);
+        Err(refusal)
     }
 
     /// Checks that the user may use the client id, and records the reason in `rejection` if not.
