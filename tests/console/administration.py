@@ -63,6 +63,13 @@ def searches_users_and_rejects_a_weak_password(t) -> None:
     browser.fill("#users", role="operator")
     awaited("one user is left", lambda: column(t, "User") == ["operator"])
     browser.shows("#users h2", "1 user")
+    browser.go("users")
+    browser.click("Edit user Old-Operator-Panel")
+    browser.fill("dialog", role="admin")
+    browser.shows("dialog", "A higher role needs the current or a new password.")
+    browser.fill("dialog", password="1" + Keys.ENTER)
+    browser.shows("dialog [role=alert]", "fewer than 8 characters")
+    browser.click("Cancel", "dialog")
     t.call("DELETE", "users/Old-Operator-Panel")
 
 

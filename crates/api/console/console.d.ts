@@ -73,4 +73,4 @@ type ReadablePath = { [P in keyof ApiRoutes]: "GET" extends keyof ApiRoutes[P] ?
 type PagedPath = { [P in ReadablePath]: keyof ResponseOf<P> & ("next" | "cursor") extends never ? never : P }[ReadablePath];
 
 /** `bytes` is the real size of a payload that the node has cut. */
-type MessagePayload = Partial<Pick<Api.QueuedMessage, "payload" | "payload_base64" | "bytes">>;
+type MessagePayload = Partial<Pick<Api.QueuedMessage, "payload" | "payload_base64" | "payload_hidden" | "bytes">>;

@@ -12,6 +12,9 @@ pub struct Message {
     /// The payload in base64. Present if the payload is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
+    /// True if the caller may not read this topic. The payload, correlation data and user properties are then omitted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub payload_hidden: bool,
     pub qos: u8,
     pub retain: bool,
     #[serde(deserialize_with = "crate::known_fields::deserialize")]

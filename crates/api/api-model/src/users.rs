@@ -84,7 +84,7 @@ pub struct User {
     pub overlap_ends_at: Option<u64>,
 }
 
-/// A user to create or update. A new user requires a password.
+/// A user to create or update. A new user and a higher role require a password.
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)] // No `Debug`: it holds secrets.
 #[serde(deny_unknown_fields)]
 pub struct GivenUser {
@@ -99,7 +99,7 @@ pub struct GivenUser {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 316224000)]
     pub overlap_s: Option<u64>,
-    /// Rejects a password that is short, repetitive, common or the user name. Otherwise any password is accepted.
+    /// Rejects a password that is short, repetitive, common or the user name for role `client` too. Other roles always do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reject_weak_password: bool,
 }
@@ -113,7 +113,7 @@ pub struct GivenPassword {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 316224000)]
     pub overlap_s: Option<u64>,
-    /// Rejects a password that is short, repetitive, common or the user name. Otherwise any password is accepted.
+    /// Rejects a password that is short, repetitive, common or the user name for role `client` too. Other roles always do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reject_weak_password: bool,
 }

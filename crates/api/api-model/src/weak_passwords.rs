@@ -1,4 +1,4 @@
-//! Recognizes the passwords that `reject_weak_password` rejects, and that the commands warn about.
+//! Recognizes the passwords that are too easy to guess for a management role.
 
 use std::collections::BTreeSet;
 

@@ -14,6 +14,8 @@ const PREVIEW_CHARS_MAX = 120;
 const SHOWN_CHARS_MAX = 64 * 1024;
 /** Control and format characters, except tab and newline. They are invisible, or reorder the text around them. */
 const INVISIBLE = /([^\P{Cc}\t\n]|\p{Cf})/u;
+const WHY_HIDDEN =
+  "The payload is hidden. Reading it needs the role operator, or a policy that allows you to subscribe to this topic.";
 
 /** @param {string} text */
 function withVisibleControls(text) {
@@ -30,7 +32,8 @@ function withVisibleControls(text) {
  * @param {MessagePayload} message
  * @param {string} [format]
  */
-export function payloadPreview({ payload, payload_base64 }, format = "text") {
+export function payloadPreview({ payload, payload_base64, payload_hidden }, format = "text") {
+  if (payload_hidden) return html`<span class="soft" title=${WHY_HIDDEN}>hidden: no policy allows you to read it</span>`;
   const whole = payload ?? payload_base64 ?? "";
   if (whole === "") return html`<span class="soft">empty</span>`;
   // Slicing first keeps a list of large payloads cheap. The limit is a multiple of 4, so Base64 stays valid.
@@ -113,7 +116,7 @@ export function messageDetails(message, more = []) {
         ],
       ])
     }
-    <${Payload} message=${message} />`;
+    ${message.payload_hidden ? html`<p class="soft">${WHY_HIDDEN}</p>` : html`<${Payload} message=${message} />`}`;
 }
 
 /** @param {Uint8Array} data */

@@ -9,7 +9,7 @@ pub fn message_response(message: Message) -> api::Message {
     let qos = message.qos as u8;
     let retain = message.retain;
     let properties = properties_response(message.properties);
-    api::Message { topic: message.topic, payload, payload_base64, qos, retain, properties }
+    api::Message { topic: message.topic, payload, payload_base64, payload_hidden: false, qos, retain, properties }
 }
 
 /// Returns the values of `payload` and `payload_base64`, of which exactly one is set.

@@ -11,8 +11,6 @@ const HISTORY_PARAMETERS: &[&str] = &["search", "limit", "after"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are search, limit and after";
 const LIMIT_DEFAULT: u64 = 100;
 const LIMIT_MAX: u64 = 10_000;
-/// The alarms with these prefixes quote errors of data integration.
-const INTEGRATION_ALARMS: [&str; 5] = ["sink_", "source_", "rule_", "status_table_", "event_export_"];
 
 /// Lists the active alarms of all nodes, oldest first.
 #[utoipa::path(
@@ -61,8 +59,8 @@ pub(super) async fn history(call: &Call<'_>) -> Result<Response<Bytes>, Problem>
 }
 
 fn redact(call: &Call<'_>, alarm: &mut ActiveAlarm) {
-    if INTEGRATION_ALARMS.iter().any(|prefix| alarm.name.starts_with(prefix)) {
-        alarm.message = call.caller.redact_error(std::mem::take(&mut alarm.message));
+    if alarm.may_quote_payload() {
+        alarm.message = call.payloads().show_error(std::mem::take(&mut alarm.message));
     }
 }
 

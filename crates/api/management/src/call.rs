@@ -3,6 +3,7 @@
 use crate::{
     access::widening,
     caller::{Caller, refusal_problem},
+    payloads::PayloadAccess,
     review::Review,
 };
 use actix_http::Request;
@@ -44,6 +45,10 @@ impl Call<'_> {
 
     pub(crate) fn restriction(&self) -> &Restriction {
         &self.caller.account().restriction
+    }
+
+    pub(crate) fn payloads(&self) -> PayloadAccess {
+        self.caller.payloads(self.deps)
     }
 
     pub(crate) fn visibility(&self) -> Visibility<'_> {

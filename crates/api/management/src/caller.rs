@@ -1,11 +1,10 @@
 //! The authenticated caller of a management endpoint.
 
+use crate::payloads::PayloadAccess;
 use rollcall_cluster::ClusterRefusal;
 use rollcall_contracts::{Account, SourceAddress};
 use rollcall_http_gateway::{Dependencies, error_response::Problem, request::authentication};
 use std::sync::Arc;
-
-const REDACTED_ERROR: &str = "the text is hidden from scoped tokens, because it may quote a payload";
 
 #[derive(Clone)]
 pub(super) struct Caller {
@@ -31,14 +30,13 @@ impl Caller {
         &self.account
     }
 
-    /// No scope allows reading payloads or testing passwords.
+    /// No scope allows reading payloads, or testing passwords and secrets.
     pub(super) fn is_scoped(&self) -> bool {
         self.account.restriction.scopes.is_some()
     }
 
-    /// Hides an error of a rule, sink or source from a scoped caller.
-    pub(super) fn redact_error(&self, text: String) -> String {
-        if self.is_scoped() { REDACTED_ERROR.to_owned() } else { text }
+    pub(super) fn payloads(&self, parts: &Dependencies) -> PayloadAccess {
+        PayloadAccess::new(Arc::clone(&parts.admission), Arc::clone(&self.account), self.source)
     }
 
     pub(super) fn name(&self) -> &str {

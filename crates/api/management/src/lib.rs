@@ -35,6 +35,7 @@ mod node_names;
 mod node_status;
 mod openapi;
 mod path;
+mod payloads;
 mod quota;
 mod rebalance;
 #[cfg(test)]

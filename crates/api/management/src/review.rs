@@ -1,9 +1,9 @@
 //! Checks the change of one request before it is committed, and stops a dry run at that point.
 
-use crate::check::{self, ChangeSet, DRY_RUN_TIMEOUT, Report, WRITE_TIMEOUT};
+use crate::check::{self, ChangeSet, DRY_RUN_TIMEOUT, Report, WRITE_TIMEOUT, lockout};
 use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::{
-    Actor, ClusterChange, ClusterCommand, ClusterOutcome, ClusterState, ManagedChange, ManagedRequest,
+    Actor, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, ClusterState, ManagedChange, ManagedRequest,
 };
 use rollcall_contracts::{AccessChangeRequest, ChangeUnavailable};
 use rollcall_http_gateway::{data_plane::worker::Worker, in_runtime::InRuntime};
@@ -62,6 +62,10 @@ impl<'a> Review<'a> {
     /// Checks and commits a change. A dry run gets its refusal, or else an error that ends the handler.
     pub(crate) async fn commit(&self, request: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {
         self.prepare(&request.change, &request.requested_by).await;
+        if self.removes_last_admin(&request.change) {
+            return Ok(ClusterOutcome::Refused(ClusterRefusal::LastAdmin));
+        }
+
         let outcome = self.commit_maintenance(request).await?;
         self.has_stopped.set(self.is_dry_run && !matches!(outcome, ClusterOutcome::Refused(_)));
         if self.has_stopped() { Err(ChangeUnavailable) } else { Ok(outcome) }
@@ -99,6 +103,18 @@ impl<'a> Review<'a> {
     /// Sets the result for a request whose steps were checked together.
     pub(crate) fn set_report(&self, report: Report) {
         self.report.get_or_init(|| report);
+    }
+
+    /// The cluster group keeps the last stored administrator too, but ignores block rules and identity providers.
+    fn removes_last_admin(&self, change: &ManagedChange) -> bool {
+        let access = &self.worker.deps.access;
+        let now = access.now();
+
+        let mut removes = false;
+        access.inspect_state(&mut |state| {
+            removes = ChangeSet::of(state, change).is_some_and(|set| lockout::removes_last_admin(state, &set, now));
+        });
+        removes
     }
 
     async fn check(&self, change: &ManagedChange, by: &str, timeout: Duration) {

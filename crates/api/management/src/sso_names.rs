@@ -7,7 +7,7 @@ use rollcall_http_gateway::error_response::Problem;
 use rollcall_manifest::{USERS, finding};
 use rollcall_resources::{ResourceKind as _, sso::SsoProviderKind};
 
-const PREFIX: &str = "sso:";
+pub(crate) const PREFIX: &str = "sso:";
 pub(crate) const PROVIDERS: &str = SsoProviderKind::PATH;
 const REASON: &str = "a new user's name must not start with sso: while an identity provider exists";
 const RESERVED: Problem = Problem::invalid("invalid_user", REASON);

@@ -70,6 +70,25 @@ pub(crate) fn resolve(
     if errors.is_empty() { Ok(fields) } else { Err(errors) }
 }
 
+/// Replaces each given secret with the stored one that a viewer cannot tell from it, so that a plan does not depend on
+/// whether the two are equal. Returns `None` if there is no such secret.
+pub(crate) fn assume_unchanged(kind: &DynResourceKind, given: &Fields, stored: &Fields) -> Option<Fields> {
+    let stored_leaves = leaves(stored);
+    let stored_hidden = leaves(&hide(kind, stored));
+
+    let mut fields = None;
+    for (path, hidden) in leaves(&hide(kind, given)) {
+        if as_placeholder(&hidden).is_some()
+            && stored_hidden.get(&path) == Some(&hidden)
+            && let Some(secret) = stored_leaves.get(&path)
+        {
+            set(fields.get_or_insert_with(|| given.clone()), &path, secret.clone());
+        }
+    }
+
+    fields
+}
+
 /// Returns true for `file:NAME`, which names a file in the nodes' secrets directory. An access key has no such form.
 fn names_node_file(kind: &DynResourceKind, value: &Value) -> bool {
     kind.path != AccessKeyKind::PATH && value.as_str().is_some_and(|text| text.starts_with("file:"))

@@ -17,6 +17,8 @@ pub struct Snapshot {
     pub(crate) cluster_id: String,
     pub(crate) format: u8,
     pub(crate) now_ms: u64,
+    /// Plans must not reveal whether a given secret equals the stored one.
+    pub(crate) hides_secrets: bool,
 }
 
 impl Snapshot {
@@ -32,7 +34,14 @@ impl Snapshot {
             cluster_id: state.settings().map(|settings| settings.cluster_id.clone()).unwrap_or_default(),
             format: state.format_version_in_use(),
             now_ms,
+            hides_secrets: false,
         }
+    }
+
+    /// With `true`, a plan treats every given secret as unchanged, so it must not be applied.
+    #[must_use]
+    pub fn hiding_secrets(self, hides_secrets: bool) -> Self {
+        Snapshot { hides_secrets, ..self }
     }
 
     /// Returns a resource with its secrets, and with the defaults that were added after it was stored.

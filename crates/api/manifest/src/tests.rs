@@ -258,6 +258,38 @@ fn administrators_change_after_other_users_and_the_caller_last() {
 }
 
 #[test]
+fn a_higher_role_needs_its_password_even_if_that_is_unchanged() {
+    let mut cluster = cluster(1);
+    cluster.users.insert("ada".to_owned(), (Role::Viewer, 2));
+    let errors = plan(&cluster, "[users]\nada.role = 'admin'", false).err().unwrap();
+    assert!(errors[0].contains("a higher role needs the current or a new password"), "{errors:?}");
+
+    for (role, password) in [("operator", Some("hidden-A")), ("client", None)] {
+        let text = format!("[users]\nada = {{ role = '{role}', password.from_env = 'A' }}");
+        let steps = UserSteps::new(&read(&text).unwrap(), &plan(&cluster, &text, false).unwrap().report);
+        assert_eq!(steps.after[0][0].password.as_deref(), password, "{role}");
+    }
+}
+
+#[test]
+fn a_plan_that_hides_secrets_is_the_same_for_right_and_wrong_guesses() {
+    let mut cluster = cluster(1);
+    apply(&mut cluster, HOOK, false);
+    let hiding = cluster.clone().hiding_secrets(true);
+
+    for (right, wrong) in [("'A'", "'B'"), ("hidden-path", "hidden-guess"), ("hidden-header", "hidden-guess")] {
+        assert_eq!(changed(&plan(&cluster, &HOOK.replace(right, wrong), false).unwrap()), "out");
+
+        for (other_field, changes) in [("", ""), ("enabled = false\n", "out")] {
+            let text = format!("{HOOK}{other_field}");
+            let [right, wrong] = [&text, &text.replace(right, wrong)].map(|text| plan(&hiding, text, false).unwrap());
+            assert_eq!((&right.report, &right.batches), (&wrong.report, &wrong.batches));
+            assert_eq!(changed(&wrong), changes);
+        }
+    }
+}
+
+#[test]
 fn passwords_are_read_from_a_spreadsheet() {
     let mut input = read("[users]\na = {}\nb = {}").unwrap();
     assert_eq!(input.add_passwords("Password;User Name\r\n\r\n\" x;y\";a\r\nz;other\r\n"), Ok(vec![4]));

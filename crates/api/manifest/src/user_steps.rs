@@ -41,7 +41,8 @@ impl UserSteps {
         for ManifestChange { target, action, fields } in plan.changes.iter().filter(|one| one.target.section == USERS) {
             let name = &target.name;
             let delete = *action == ChangeAction::Delete;
-            let sets_password = *action == ChangeAction::Create || fields.iter().any(|one| one.field == PASSWORD);
+            let sets_password =
+                *action == ChangeAction::Create || fields.iter().any(|one| one.field == PASSWORD || raises_role(one));
             let step = match delete {
                 _ if plan.caller.as_ref() == Some(name) => &mut caller,
                 _ if administrators.contains(name) => &mut admins,
@@ -60,6 +61,12 @@ impl UserSteps {
 
         UserSteps { before: batches(deleted), after: [others, admins, caller].into_iter().flat_map(batches).collect() }
     }
+}
+
+/// A node checks the password of a user that gets a higher role, even if it is unchanged.
+fn raises_role(change: &FieldChange) -> bool {
+    let role = |shown: &Option<String>| serde_json::from_str::<rollcall_cluster::Role>(shown.as_deref()?).ok();
+    change.field == ROLE && role(&change.after) > role(&change.before)
 }
 
 fn batches(users: Vec<GivenUserChange>) -> Vec<Vec<GivenUserChange>> {

@@ -4,9 +4,14 @@ use rollcall_api_model::Message;
 
 /// The maximum number of characters of a payload that a table shows.
 const PREVIEW_CHARS_MAX: usize = 80;
+pub(crate) const HIDDEN: &str = "(hidden: no policy allows you to subscribe to this topic)";
 
 /// Returns the payload as text, or in Base64 with a prefix if it is not UTF-8.
 pub(crate) fn text(message: &Message) -> String {
+    if message.payload_hidden {
+        return HIDDEN.to_owned();
+    }
+
     from_fields(message.payload.as_deref(), message.payload_base64.as_deref())
 }
 

@@ -19,9 +19,9 @@ const PASSWORD_HINT = "At least 8 characters, and not a common word or the user 
 
 /** @type {Record<string, string>} */
 const ROLE_HINTS = {
-  client: "Uses MQTT and the HTTP data port, where it can query the status of other clients. Cannot use the console.",
-  viewer: "Like a client, and reads the console and the management API.",
-  operator: "Like a viewer, and manages clients, messages and nodes.",
+  client: "Uses MQTT and the HTTP data port, as policies allow. Cannot use the console.",
+  viewer: "Reads the console and the management API. Publishes nothing, and sees only the payloads that a policy allows.",
+  operator: "Reads everything, including payloads, and manages clients, messages and nodes.",
   admin: "Manages everything, including users, policies and backups.",
 };
 
@@ -75,6 +75,19 @@ export function changeOwnPassword({ name, role }) {
   });
 }
 
+/** @type {(user: Api.User, role: string) => boolean} */
+const isPromotion = (user, role) => ROLES.indexOf(role) > ROLES.indexOf(user.role);
+
+/**
+ * @param {Api.User | undefined} user
+ * @param {string} role
+ */
+function passwordHint(user, role) {
+  if (!user) return PASSWORD_HINT;
+  if (isPromotion(user, role)) return `${PASSWORD_HINT} A higher role needs the current or a new password.`;
+  return `${PASSWORD_HINT} Leave empty to keep the password.`;
+}
+
 /** @param {Api.User} [user] */
 function edit(user) {
   showForm({
@@ -85,8 +98,8 @@ function edit(user) {
         name: "password",
         label: "Password",
         type: "password",
-        required: !user,
-        hint: user ? `${PASSWORD_HINT} Leave empty to keep the password.` : PASSWORD_HINT,
+        required: !user || isPromotion(user, role),
+        hint: passwordHint(user, role),
       },
       ...(user && password ? [OVERLAP_FIELD] : []),
       { name: "role", label: "Role", type: "select", options: ROLES, hint: ROLE_HINTS[role] },

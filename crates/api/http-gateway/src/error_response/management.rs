@@ -120,10 +120,16 @@ impl Problem {
         "the user's previous password is still valid; end that with `rollcall users end-overlap` first, or omit the \
          overlap to end both passwords",
     );
+    pub const RULE_BLOCKS_ADMIN: Problem = Problem::new(
+        StatusCode::CONFLICT,
+        "blocks_administrator",
+        "only an administrator may block another one; narrow the pattern, or add that name to excludes",
+    );
     pub const LAST_ADMIN: Problem = Problem::new(
         StatusCode::CONFLICT,
         "last_admin",
-        "cannot delete or demote the last user with role admin; give the role to another user first",
+        "this change would delete, demote or block the last administrator; first give the role admin to a user that no \
+         block rule matches",
     );
     pub const LIMIT_REACHED: Problem = Problem::new(
         StatusCode::CONFLICT,

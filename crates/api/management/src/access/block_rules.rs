@@ -3,13 +3,15 @@
 use crate::{
     access::policies::{policy_error_detail, with_invalid_value},
     call::Call,
+    check::lockout,
     condition,
-    json_body::body,
+    json_body::{body, with_cause},
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model as api;
 use rollcall_cluster::{BlockRule, ClusterState, CompiledBlockRules, EndTime, ManagedChange};
+use rollcall_contracts::Role;
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_types::WallTime;
 
@@ -123,6 +125,16 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, name: String) ->
     let caller = &call.caller;
     if CompiledBlockRules::new([&rule]).find_blocking_rule(None, caller.name(), caller.address(), now).is_some() {
         return Err(Problem::RULE_BLOCKS_CALLER);
+    }
+
+    if caller.account().role < Role::Admin {
+        // An administrator may just have been added through another node.
+        call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
+
+        if let Some(admin) = call.read_state(|state| lockout::blocked_admin(state, &rule))? {
+            let cause = format!("this rule would block the administrator {admin:?}");
+            return Err(with_cause(request, Problem::RULE_BLOCKS_ADMIN, &cause));
+        }
     }
 
     let exists = call.read_state(|state| state.access().block_rules().contains_key(&name))?;

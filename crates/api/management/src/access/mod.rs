@@ -8,6 +8,7 @@ pub(crate) mod certificate_authorities;
 pub(crate) mod certificates;
 pub(crate) mod explain;
 pub(crate) mod login_refresh;
+pub(crate) mod password_strength;
 pub(crate) mod policies;
 pub(crate) mod policy_changes;
 pub(crate) mod policy_import;

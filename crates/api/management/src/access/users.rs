@@ -1,6 +1,6 @@
 //! Endpoints for users and their roles. Responses never contain passwords or password hashes.
 
-use super::{previous_password::overlap_end, user_changes};
+use super::{password_strength, previous_password::overlap_end, user_changes};
 use crate::{call::Call, condition, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -70,18 +70,20 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String
     let status = if present.is_some() { StatusCode::OK } else { StatusCode::CREATED };
     match (given.password, given.role.map(Role::from), present) {
         (Some(password), role, present) => {
-            if given.reject_weak_password {
-                reject_if_weak(&username, &password)?;
-            }
+            let new_role = role.or(present).unwrap_or_default();
+            user_changes::validate(&username, new_role)?;
+            password_strength::check_password(&username, new_role, &password, given.reject_weak_password)?;
+            password_strength::check_overlap(call, &username, new_role, overlap_ends_at.is_some())?;
 
             match overlap_ends_at.filter(|_| present.is_some()) {
                 Some(ends_at) => user_changes::rotate(call, only_if, &username, role, password, ends_at).await?,
-                None => {
-                    user_changes::put(call, only_if, &username, role.or(present).unwrap_or_default(), password).await?
-                }
+                None => user_changes::put(call, only_if, &username, new_role, password).await?,
             }
         }
-        (None, Some(role), Some(_)) => user_changes::set_role(call, only_if, &username, role).await?,
+        (None, Some(role), Some(present)) => {
+            password_strength::check_kept_password(present, role)?;
+            user_changes::set_role(call, only_if, &username, role).await?;
+        }
         (None, _, None) => return Err(Problem::invalid("invalid_user", "a new user needs a password")),
         (None, None, Some(_)) => return Err(Problem::bad_json(BODY_ERROR)),
     }
@@ -104,23 +106,19 @@ pub(crate) async fn set_password(
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
     let api::GivenPassword { password, overlap_s, reject_weak_password } = body(request, PASSWORD_BODY_ERROR).await?;
-    if reject_weak_password {
-        reject_if_weak(&username, &password)?;
-    }
 
-    // A stale copy would take the same password for a new one.
+    // A stale copy would take the same password for a new one, or miss a promotion.
     let overlap_ends_at = user_changes::overlap_end(call, overlap_s, true)?;
     call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
+
+    let role = call.read_state(|state| state.user(&username).map(|user| user.role))?.ok_or(Problem::NO_SUCH_USER)?;
+    password_strength::check_password(&username, role, &password, reject_weak_password)?;
 
     match overlap_ends_at {
         Some(ends_at) => user_changes::rotate(call, only_if, &username, None, password, ends_at).await?,
         None => user_changes::set_password(call, only_if, username, password).await?,
     }
     Ok(condition::no_content())
-}
-
-fn reject_if_weak(username: &str, password: &str) -> Result<(), Problem> {
-    api::password_weakness(username, password).map_or(Ok(()), |why| Err(Problem::invalid("weak_password", why)))
 }
 
 /// Deletes a user.

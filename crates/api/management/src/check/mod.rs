@@ -12,6 +12,7 @@ mod group_labels;
 pub(crate) mod header;
 mod identities;
 mod limits;
+pub(crate) mod lockout;
 mod openings;
 pub(crate) mod patterns;
 mod replicas;

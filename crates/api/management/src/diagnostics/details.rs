@@ -96,14 +96,15 @@ pub(crate) async fn gather(call: &Call<'_>, id: ClientId) -> Result<ClientDetail
     let open = activity.connections.iter().find(|(_, record)| record.end.is_none());
     let connection = open.map(|(node, record)| open_connection(names.node_name(*node), record, activity.traffic));
     let connections = activity.connections.into_iter();
+    let payloads = call.payloads();
     let mut details = ClientDetails {
         client_id: id.as_str().to_owned(),
         presence: presence.as_ref().map(|presence| presence_response(&id, presence)),
         connection,
         session: session.map(session_response),
         subscriptions: subscriptions.into_iter().map(subscription_with_state).collect(),
-        will: will.map(will_response),
-        queue: queue.map(queue::queue_response),
+        will: will.map(|will| will_response(&payloads, will)),
+        queue: queue.map(|queue| queue::queue_response(&payloads, queue)),
         refusals: refusals.refusals.into_iter().map(|record| refusal_response(record, &names)).collect(),
         connections: connections.map(|(node, record)| recent_connection(names.node_name(node), record)).collect(),
         findings,

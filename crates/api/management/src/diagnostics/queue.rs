@@ -1,10 +1,6 @@
 //! The endpoint that shows the oldest queued messages of a persistent session.
 
-use crate::{
-    call::Call,
-    clients::path_client_id,
-    messaging::message::{message_response, payload_prefix},
-};
+use crate::{call::Call, clients::path_client_id, messaging::message::payload_prefix, payloads::PayloadAccess};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model::{Queue, QueuedMessage};
@@ -18,11 +14,14 @@ const PAYLOAD_BYTES_MAX: usize = 4096;
 const PARAMETERS: &[&str] = &["limit"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; the only valid parameter is limit";
 
-pub(crate) fn queue_response(queued: QueuedMessages) -> Queue {
-    Queue { messages: queued.messages.iter().map(|message| truncated(message)).collect(), total: queued.total }
+pub(crate) fn queue_response(payloads: &PayloadAccess, queued: QueuedMessages) -> Queue {
+    Queue {
+        messages: queued.messages.iter().map(|message| truncated(payloads, message)).collect(),
+        total: queued.total,
+    }
 }
 
-fn truncated(message: &Message) -> QueuedMessage {
+fn truncated(payloads: &PayloadAccess, message: &Message) -> QueuedMessage {
     let shown = Message {
         topic: message.topic.clone(),
         payload: payload_prefix(&message.payload, PAYLOAD_BYTES_MAX).to_vec(),
@@ -31,7 +30,7 @@ fn truncated(message: &Message) -> QueuedMessage {
         properties: message.properties.clone(),
     };
 
-    QueuedMessage { message: message_response(shown), bytes: message.payload.len() }
+    QueuedMessage { message: payloads.show(shown), bytes: message.payload.len() }
 }
 
 /// Returns the oldest queued messages of a persistent session, without removing them.
@@ -48,5 +47,5 @@ pub(crate) async fn list(call: &Call<'_>, client: &str) -> Result<Response<Bytes
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(LIMIT_DEFAULT);
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let queued = call.in_runtime(call.deps.diagnostics.queued_messages(&client_id, limit)).await?;
-    Ok(json(StatusCode::OK, &queue_response(queued)))
+    Ok(json(StatusCode::OK, &queue_response(&call.payloads(), queued)))
 }

@@ -24,11 +24,12 @@ pub(super) const NOT_BLOCKING: Problem = Problem::new(
 )]
 pub(crate) async fn list(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     let records = run(call, call.deps.integration.blocking_records(name)).await?;
+    let payloads = call.payloads();
     let shown = |BlockingRecord { position, error, pending, record }| api::BlockingRecord {
         position,
-        error,
+        error: error.map(|text| payloads.show_error(text)),
         pending,
-        record: record.map(record_response),
+        record: record.map(|record| record_response(&payloads, record)),
     };
 
     Ok(json(StatusCode::OK, &api::BlockingRecords { blocking_records: records.into_iter().map(shown).collect() }))

@@ -77,17 +77,25 @@ pub(crate) async fn messages(call: &Call<'_>, request: &Request) -> Result<Respo
         with_cause(request, Problem::invalid("invalid_condition", "correct the parameter where"), &format!("{error}"))
     };
     let condition = parameters.get("where").map(Condition::parse).transpose().map_err(invalid)?;
+    let payloads = call.payloads();
+    if condition.is_some() {
+        payloads.require_for_condition(topic.as_deref().unwrap_or("#"))?;
+    }
+
+    // Without a topic, the search also covers the topics under `$`, which `#` does not.
+    let readable = payloads.clone();
+    let passes = move |condition: &Condition, record: &Record| {
+        readable.allows(&record.message.topic) && condition.is_true(&RecordFields::new(record))
+    };
     let filter = move |record: &Record| {
         topic.as_deref().is_none_or(|filter| filter_matches(filter, &record.message.topic))
             && client_id.as_deref().is_none_or(|id| id == record.client_id.as_str())
-            && condition.as_ref().is_none_or(|condition| condition.is_true(&RecordFields::new(record)))
+            && condition.as_ref().is_none_or(|condition| passes(condition, record))
     };
 
     let page = run(call, call.deps.integration.messages(query(&parameters, filter)?)).await?;
-    Ok(json(
-        StatusCode::OK,
-        &api::Messages { messages: page.items.into_iter().map(record_response).collect(), next: page.next },
-    ))
+    let messages = page.items.into_iter().map(|record| record_response(&payloads, record)).collect();
+    Ok(json(StatusCode::OK, &api::Messages { messages, next: page.next }))
 }
 
 /// Returns one message from the history.
@@ -98,7 +106,7 @@ pub(crate) async fn messages(call: &Call<'_>, request: &Request) -> Result<Respo
     responses((status = 200, description = "success", body = api::Record)),
 )]
 pub(crate) async fn message(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Problem> {
-    Ok(json(StatusCode::OK, &record_response(find(call, id).await?)))
+    Ok(json(StatusCode::OK, &record_response(&call.payloads(), find(call, id).await?)))
 }
 
 pub(super) async fn find(call: &Call<'_>, id: &str) -> Result<Record, Problem> {

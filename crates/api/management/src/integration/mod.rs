@@ -9,7 +9,7 @@ pub(super) mod source_dead_letters;
 pub(super) mod status;
 pub(super) mod trace;
 
-use crate::{call::Call, messaging::message::message_response};
+use crate::{call::Call, payloads::PayloadAccess};
 use actix_http::StatusCode;
 use rollcall_api_model as api;
 use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters};
@@ -20,14 +20,17 @@ use std::pin::pin;
 const LIMIT_DEFAULT: u64 = 100;
 const LIMIT_MAX: u64 = 1_000;
 
-fn record_response(Record { id, client_id, username, address, message }: Record) -> api::Record {
+fn record_response(
+    payloads: &PayloadAccess,
+    Record { id, client_id, username, address, message }: Record,
+) -> api::Record {
     api::Record {
         id: id.to_string(),
         at: id.time().unix_ms(),
         client_id: client_id.to_string(),
         username: username.to_string(),
         address: address.to_string(),
-        message: message_response(Message::clone(&message)),
+        message: payloads.show(Message::clone(&message)),
     }
 }
 

@@ -79,7 +79,7 @@ pub(crate) async fn counters(call: &Call<'_>) -> Result<Response<Bytes>, Problem
         matched,
         filtered,
         failed,
-        last_error: last_error.map(|(_, cause)| call.caller.redact_error(cause)),
+        last_error: last_error.map(|(_, cause)| call.payloads().show_error(cause)),
     };
 
     Ok(json(StatusCode::OK, &api::RuleCounterList { rules: rules.into_iter().map(shown).collect(), unanswered }))

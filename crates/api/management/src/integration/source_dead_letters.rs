@@ -4,7 +4,11 @@ use super::{
     limit, run,
     status::{Owner, clear},
 };
-use crate::{call::Call, messaging::message::message_response};
+use crate::{
+    call::Call,
+    messaging::message::message_response,
+    payloads::{PayloadAccess, without_payload},
+};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model as api;
@@ -12,11 +16,21 @@ use rollcall_http_gateway::{error_response::Problem, request::parameters::Parame
 use rollcall_resources::integration::{DeadLetterAction, SourceDeadLetter, SourceRecord};
 use rollcall_types::{Message, QoS};
 
-fn view(SourceDeadLetter { failed_at_ms, reason, record, is_truncated }: SourceDeadLetter) -> api::SourceDeadLetter {
+fn view(payloads: &PayloadAccess, letter: SourceDeadLetter) -> api::SourceDeadLetter {
+    let SourceDeadLetter { failed_at_ms, reason, record, is_truncated } = letter;
     let SourceRecord { topic, key, payload, qos, retain, properties, offset, .. } = record;
     let message = Message { topic, payload, qos: qos.unwrap_or(QoS::AtLeastOnce), retain, properties };
     let (partition, offset) = offset.unzip();
-    let record = api::SourceRecord { key, partition, offset, message: message_response(message) };
+
+    // The topic is that of the other system, so the policies for our own topics say nothing about it.
+    let (key, message) = if payloads.allows_all() {
+        (key, message_response(message))
+    } else {
+        (String::new(), without_payload(message))
+    };
+
+    let record = api::SourceRecord { key, partition, offset, message };
+    let reason = payloads.show_error(reason);
     api::SourceDeadLetter { failed_at: failed_at_ms, reason, truncated: is_truncated, record }
 }
 
@@ -33,7 +47,8 @@ pub(crate) async fn list(call: &Call<'_>, name: &str) -> Result<Response<Bytes>,
     let cursor = parameters.get("cursor");
     let limit = limit(&parameters)?;
     let page = run(call, call.deps.integration.source_dead_letters(name, cursor, limit)).await?;
-    let dead_letters = page.items.into_iter().map(view).collect();
+    let payloads = call.payloads();
+    let dead_letters = page.items.into_iter().map(|letter| view(&payloads, letter)).collect();
     Ok(json(StatusCode::OK, &api::SourceDeadLetters { dead_letters, next: page.next }))
 }
 

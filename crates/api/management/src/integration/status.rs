@@ -18,9 +18,9 @@ fn state_of(is_enabled: bool, health: Health) -> (&'static str, Option<String>) 
     }
 }
 
-/// The names are part of the error, which a scoped token does not see.
+/// The names are part of the error, which is hidden from a caller that may not read all payloads.
 fn visible_nodes(call: &Call<'_>, is_enabled: bool, failing_nodes: Vec<String>) -> Vec<String> {
-    if is_enabled && !call.caller.is_scoped() { failing_nodes } else { Vec::new() }
+    if is_enabled && call.payloads().allows_all() { failing_nodes } else { Vec::new() }
 }
 
 /// Returns a sink's state and counters, for the whole cluster.
@@ -37,7 +37,7 @@ pub(crate) async fn sink(call: &Call<'_>, name: &str) -> Result<Response<Bytes>,
         name: name.to_owned(),
         endpoint: status.endpoint,
         state: state.to_owned(),
-        error: error.map(|text| call.caller.redact_error(text)),
+        error: error.map(|text| call.payloads().show_error(text)),
         failing_nodes: visible_nodes(call, status.is_enabled, status.failing_nodes),
         oldest_pending_age_ms: status.oldest_pending_age_ms,
         accepted: status.accepted,
@@ -55,7 +55,7 @@ pub(crate) async fn sink(call: &Call<'_>, name: &str) -> Result<Response<Bytes>,
         loading: status.is_loading,
         incomplete_rows: status.incomplete_rows,
         repaired_rows: status.repaired_rows,
-        problems: status.problems.into_iter().map(|(_, text)| call.caller.redact_error(text)).collect(),
+        problems: status.problems.into_iter().map(|(_, text)| call.payloads().show_error(text)).collect(),
     };
 
     Ok(json(StatusCode::OK, &response))
@@ -75,7 +75,7 @@ pub(crate) async fn source(call: &Call<'_>, name: &str) -> Result<Response<Bytes
         name: name.to_owned(),
         endpoint: status.endpoint,
         state: state.to_owned(),
-        error: error.map(|text| call.caller.redact_error(text)),
+        error: error.map(|text| call.payloads().show_error(text)),
         failing_nodes: visible_nodes(call, status.is_enabled, status.failing_nodes),
         published: status.published,
         dropped: status.dropped,
@@ -101,10 +101,11 @@ pub(crate) async fn dead_letters(call: &Call<'_>, name: &str) -> Result<Response
     let parameters = Parameters::parse_known(call.query.as_deref(), &["cursor", "limit"], unknown)?;
     let page =
         run(call, call.deps.integration.dead_letters(name, parameters.get("cursor"), limit(&parameters)?)).await?;
+    let payloads = call.payloads();
     let shown = |DeadLetter { failed_at_ms, reason, record }| api::DeadLetter {
         failed_at: failed_at_ms,
-        reason,
-        record: decode_record(&record).map(record_response),
+        reason: payloads.show_error(reason),
+        record: decode_record(&record).map(|record| record_response(&payloads, record)),
     };
 
     Ok(json(

@@ -64,7 +64,7 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
     Ok(json(
         StatusCode::OK,
         &api::Trace {
-            message: record_response(record),
+            message: record_response(&call.payloads(), record),
             recipients,
             unanswered: silent.into_values().collect(),
             incomplete,

@@ -2,12 +2,12 @@
 
 use crate::{
     call::Call,
-    check::{self, ChangeSet, resources::RECORDS_DISCARDED},
+    check::{self, ChangeSet, lockout, resources::RECORDS_DISCARDED},
 };
 use rollcall_api_model::{ChangeAction, GivenManifest};
 use rollcall_cluster::{ClusterState, ResourceKey, Role};
 use rollcall_http_gateway::error_response::Problem;
-use rollcall_manifest::{POLICIES, Plan, USERS};
+use rollcall_manifest::{POLICIES, Plan, USERS, finding};
 use serde::Deserialize as _;
 use std::time::Duration;
 
@@ -24,6 +24,20 @@ pub(super) async fn check(
         // Otherwise a sink is deleted only after it has delivered its records.
         report.findings.retain(|finding| given.discard_records || finding.code != RECORDS_DISCARDED);
         call.review.set_report(report);
+    }
+
+    Ok(())
+}
+
+/// `apply` sends several requests, so it must fail before the first one if a later one would be rejected.
+pub(super) fn reject_lockout(call: &Call<'_>, plan: &mut Plan, given: &GivenManifest) -> Result<(), Problem> {
+    if !plan.report.errors.is_empty() {
+        return Ok(());
+    }
+
+    let now = call.deps.access.now();
+    if call.read_state(|state| lockout::removes_last_admin(state, &change_set(state, plan, given), now))? {
+        plan.report.errors.push(finding(USERS, "", "", Problem::LAST_ADMIN.detail()));
     }
 
     Ok(())

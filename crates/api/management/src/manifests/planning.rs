@@ -95,7 +95,7 @@ async fn compute(call: &Call<'_>, given: GivenManifest) -> Result<(Plan, GivenMa
         sleep_until(start).await;
     }
 
-    let snapshot = snapshot(call)?;
+    let snapshot = snapshot(call)?.hiding_secrets(call.caller.is_scoped());
     let caller = (call.caller.account().origin == AccountOrigin::StoredUser).then(|| call.caller.name().to_owned());
     let work = move || {
         let plan = Plan::new(&snapshot, &given, caller);

@@ -47,7 +47,8 @@ pub(crate) async fn export(call: &Call<'_>) -> Result<Response<Bytes>, DetailedP
     responses((status = 200, description = "the changes, errors and warnings", body = api::ManifestPlan)),
 )]
 pub(crate) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
-    let (plan, given) = planning::plan(call, request).await?;
+    let (mut plan, given) = planning::plan(call, request).await?;
+    findings::reject_lockout(call, &mut plan, &given)?;
     findings::check(call, &plan, &given, DRY_RUN_TIMEOUT).await?;
     let mut report = api::ManifestPlan { findings: call.review.findings().to_vec(), ..plan.report };
     report.warnings.extend(report.findings.iter().filter(|one| one.is_warning()).cloned().map(ManifestFinding::from));

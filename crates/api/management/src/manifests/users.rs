@@ -2,7 +2,10 @@
 
 use super::context::{BUSY, catch_up, commit, concurrent_change, read_body};
 use crate::{
-    access::user_changes::{check_password_length, hash_for_user, hash_password, validate},
+    access::{
+        password_strength,
+        user_changes::{check_password_length, hash_for_user, hash_password, validate},
+    },
     call::Call,
     condition,
     resources::problems::DetailedProblem,
@@ -119,6 +122,8 @@ pub(crate) async fn apply(call: &Call<'_>, request: &mut Request) -> Result<Resp
         return Ok(condition::no_content());
     }
 
+    pending.iter().try_for_each(|pair| check_strength(call, pair))?;
+
     let mut unknown_hash = String::new();
     if pending.iter().any(|(given, stored)| stored.is_none() && given.password.is_none()) {
         unknown_hash = hash_password(call, format!("{:032x}", rand::random::<u128>())).await?.hash;
@@ -151,6 +156,17 @@ fn check_changes(users: &[api::GivenUserChange]) -> Result<(), Problem> {
     }
 
     Ok(())
+}
+
+fn check_strength(call: &Call<'_>, (given, stored): &Pair) -> Result<(), DetailedProblem> {
+    let result = match (given.role.map(Role::from), &given.password, stored) {
+        (Some(role), Some(password), _) => password_strength::check_password(&given.username, role, password, false)
+            .and_then(|()| password_strength::check_overlap(call, &given.username, role, false)),
+        (Some(role), None, Some(user)) => password_strength::check_kept_password(user.role, role),
+        _ => Ok(()),
+    };
+
+    result.map_err(|problem| DetailedProblem::new(problem, format!("{USERS}.{}: {}", given.username, problem.detail())))
 }
 
 /// Distinguishes a repeated request from a concurrent edit.

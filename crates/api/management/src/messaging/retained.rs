@@ -1,6 +1,6 @@
 //! Endpoints to list, read and delete retained messages.
 
-use crate::{call::Call, condition, messaging::message::message_response};
+use crate::{call::Call, condition, payloads::PayloadAccess};
 use actix_http::{Response, StatusCode};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -65,7 +65,8 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         None
     };
 
-    let retained = page.messages.into_iter().map(retained_response).collect();
+    let payloads = call.payloads();
+    let retained = page.messages.into_iter().map(|one| retained_response(&payloads, one)).collect();
     Ok(json(StatusCode::OK, &RetainedMessages { retained, cursor, total }))
 }
 
@@ -116,9 +117,12 @@ fn select<'a>(filter: &'a str, prefix: Option<&'a str>) -> Result<TopicSelection
     Ok(TopicSelection { filter, prefix: prefix.unwrap_or_default() })
 }
 
-fn retained_response(ListedMessage { message, origin }: ListedMessage) -> api::RetainedMessage {
+fn retained_response(
+    payloads: &PayloadAccess,
+    ListedMessage { message, origin }: ListedMessage,
+) -> api::RetainedMessage {
     let (stored_at, client_id) = origin.map(|origin| (origin.at_ms, origin.client_id)).unzip();
-    api::RetainedMessage { message: message_response(message), stored_at, client_id }
+    api::RetainedMessage { message: payloads.show(message), stored_at, client_id }
 }
 
 fn parse_cursor<T: DeserializeOwned>(text: Option<&str>) -> Result<Option<T>, Problem> {
@@ -158,7 +162,7 @@ async fn find(call: &Call<'_>, topic: &str) -> Result<ListedMessage, Problem> {
     responses((status = 200, description = "success", body = api::RetainedMessage)),
 )]
 pub(crate) async fn get(call: &Call<'_>, topic: &str) -> Result<Response<Bytes>, Problem> {
-    Ok(json(StatusCode::OK, &retained_response(find(call, topic).await?)))
+    Ok(json(StatusCode::OK, &retained_response(&call.payloads(), find(call, topic).await?)))
 }
 
 /// Deletes a retained message.

@@ -1,6 +1,6 @@
 //! The endpoint that returns a client's will message.
 
-use crate::{call::Call, clients::path_client_id, messaging::message::message_response};
+use crate::{call::Call, clients::path_client_id, payloads::PayloadAccess};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model::Will;
@@ -8,10 +8,10 @@ use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, resp
 use rollcall_presence::PendingWill;
 use std::pin::pin;
 
-pub(crate) fn will_response(pending: PendingWill) -> Will {
+pub(crate) fn will_response(payloads: &PayloadAccess, pending: PendingWill) -> Will {
     let delay_s = pending.will.delay_s;
     let due_at = pending.due.map(|due| due.0);
-    Will { message: message_response(pending.will.message), delay_s, due_at }
+    Will { message: payloads.show(pending.will.message), delay_s, due_at }
 }
 
 /// Returns the will message of a connected client, or its pending delayed will after a disconnect.
@@ -25,5 +25,5 @@ pub(crate) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>
     let client_id = path_client_id(call, client)?;
     let future = pin!(call.deps.queries.will(client_id));
     let owed = InRuntime { runtime: &call.deps.runtime, future }.await?.ok_or(Problem::NO_WILL)?;
-    Ok(json(StatusCode::OK, &will_response(owed)))
+    Ok(json(StatusCode::OK, &will_response(&call.payloads(), owed)))
 }

@@ -1,7 +1,8 @@
 //! The route table, from which routing, authorization, `Allow` headers and the OpenAPI document are derived.
 //!
 //! A row is `METHOD "path" MinimumRole (scopes) [flags] => handler(arguments);`. A scoped credential needs one of the
-//! scopes, so `()` denies it. With scope `Read`, a handler must hide all payloads. See [`Flag`] for the flags.
+//! scopes, so `()` denies it. Handlers show stored messages through [`crate::payloads`].
+//! See [`Flag`] for the flags.
 //! `first` and `second` are the path's parameters. A fixed path must precede a pattern that also matches it.
 //!
 //! The handler's `#[utoipa::path]` describes its parameters and bodies. utoipa requires the method and path there too,

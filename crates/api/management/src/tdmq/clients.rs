@@ -5,7 +5,7 @@ use super::{
     context::{Context, encoded},
     draft::{Draft, set_field},
     error::{ApiError, NOT_FOUND},
-    messages::{payload_base64, show_properties},
+    messages::{payload_base64, require_payload, show_properties},
     parameters::Parameters,
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -146,6 +146,8 @@ pub(super) async fn kick(context: &Context<'_>, parameters: &Parameters) -> Acti
 pub(super) async fn will(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let will = if_found(context.get::<api::Will>(&format!("{}/will", path(parameters)?)).await)?;
     let Some(will) = will else { return Ok(json!({})) };
+    require_payload(&will.message)?;
+
     let fields = json!({
         "Topic": will.message.topic,
         "Qos": will.message.qos,

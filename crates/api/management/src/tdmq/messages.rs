@@ -147,6 +147,8 @@ fn utc_time(unix_ms: u64) -> Option<String> {
 pub(super) async fn details(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let api::Record { id, at, client_id, message, .. } =
         context.get(&format!("messages/{}", encoded(&parameters.text("MessageId")?))).await?;
+    require_payload(&message)?;
+
     let fields = json!({
         "MessageId": id,
         "Body": message.payload.as_ref().or(message.payload_base64.as_ref()),
@@ -158,6 +160,17 @@ pub(super) async fn details(context: &Context<'_>, parameters: &Parameters) -> A
     });
 
     Ok(show_properties(fields, &message))
+}
+
+/// This API has no field that marks a hidden payload, so its caller would take it for an empty one.
+pub(super) fn require_payload(message: &api::Message) -> Result<(), ApiError> {
+    if !message.payload_hidden {
+        return Ok(());
+    }
+
+    let topic = &message.topic;
+    let why = format!("reading this payload needs role operator, or a policy that allows sub on {topic:?}");
+    Err(ApiError::new("UnauthorizedOperation", why))
 }
 
 pub(super) fn payload_base64(message: &api::Message) -> Option<String> {

@@ -19,6 +19,8 @@ use rollcall_types::ClusterTime;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
+const UNCOMPARED: &str = "scope plan compares no secrets, so the diff omits changed ones";
+
 #[derive(Default)]
 pub(super) struct PlannedResources {
     /// Within a kind, in the order of the file.
@@ -77,7 +79,17 @@ impl<'a> Planner<'a> {
         let mut fields = secrets::resolve(kind, entry, &previous)?;
         snapshot.complete(kind, name, &mut fields, previous);
 
-        let content = self.validate(kind, name, fields).map_err(|error| vec![error])?;
+        let mut content = self.validate(kind, name, fields).map_err(|error| vec![error])?;
+        if snapshot.hides_secrets
+            && let Some(stored) = &stored
+            && let Some(fields) = secrets::assume_unchanged(kind, &parse_body(&content.body), stored)
+        {
+            content = self.validate(kind, name, fields).map_err(|error| vec![error])?;
+            self.report
+                .warnings
+                .extend((!entry.references.is_empty()).then(|| finding(kind.path, name, "", UNCOMPARED)));
+        }
+
         if stored.is_none() && end_of(kind.path, &content).is_some_and(|end| end <= snapshot.now_ms) {
             self.report.warnings.push(finding(kind.path, name, "expires_at", "skipped, because it has expired"));
             return Ok(());
@@ -87,7 +99,7 @@ impl<'a> Planner<'a> {
 
         let side = |fields: &Fields| Side::new(fields, &exported_fields(snapshot, kind, name, fields));
         let before = stored.as_ref().map(side);
-        let has_secrets = before.as_ref().is_some_and(Side::has_secrets);
+        let has_secrets = !snapshot.hides_secrets && before.as_ref().is_some_and(Side::has_secrets);
         let target = target(kind.path, name, snapshot.resources.get(&key).map(|stored| stored.tag));
         let change = diff(target, before, side(&parse_body(&content.body)), &entry.references);
         self.planned.compared_secrets.extend(has_secrets.then(|| (key.clone(), change.is_some())));

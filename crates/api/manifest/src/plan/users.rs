@@ -14,6 +14,8 @@ use rollcall_resources::{InvalidResource, decode_json};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+const ADVICE: &str = "add password = { from_env = \"NAME\" }, or give a CSV file with --passwords";
+
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct UserFields {
@@ -37,8 +39,14 @@ pub(super) fn plan(snapshot: &Snapshot, section: &Section<'_>, without_passwords
         };
 
         has_admin |= role == Role::Admin;
-        if stored.is_none() && !entry.references.iter().any(|path| path == PASSWORD) {
+        let has_password = entry.references.iter().any(|path| path == PASSWORD);
+        if stored.is_none() && !has_password {
             lacking.push((entry.name.as_str(), role));
+        }
+
+        if stored.is_some_and(|(before, _)| role > before) && !has_password {
+            let problem = format!("a higher role needs the current or a new password, to check its strength; {ADVICE}");
+            report.errors.push(finding(USERS, &entry.name, ROLE, problem));
         }
 
         let side = |role: Role| Side::public(&object(json!({ ROLE: role })));
@@ -89,8 +97,6 @@ fn validate(entry: &ManifestEntry) -> Result<Role, InvalidResource> {
 
 /// One finding covers all users, because an export has no password at all.
 fn report_missing_passwords(users: &[(&str, Role)], is_allowed: bool, report: &mut ManifestPlan) {
-    const ADVICE: &str = "add password = { from_env = \"NAME\" }, or give a CSV file with --passwords";
-
     let (admins, others): (Vec<_>, Vec<_>) = users.iter().copied().partition(|(_, role)| *role == Role::Admin);
     for (name, _) in admins {
         report.errors.push(finding(USERS, name, "", format!("a new administrator needs a password; {ADVICE}")));

@@ -291,8 +291,8 @@ pub enum UsersCommand {
     Show(NamedArguments),
     /// Create a user, or change its role or password.
     ///
-    /// With `--role`, an existing user keeps its password unless you give one. A pipe or file on standard input is read
-    /// only with `--password-stdin`. In a script, add `< /dev/null` to change only the role.
+    /// With `--role`, an existing user keeps its password unless you give one, which a higher role requires. A pipe or
+    /// file on standard input is read only with `--password-stdin`. In a script, add `< /dev/null` to lower a role.
     ///
     /// Without `--overlap`, a new password closes the old one's connections, and revokes the user's API tokens.
     Set(Change<UserSetArguments>),
@@ -301,7 +301,7 @@ pub enum UsersCommand {
     /// Add a user.
     #[command(hide = true)]
     Add(UserAddArguments),
-    /// Change a user's role; the password is unchanged.
+    /// Lower a user's role; the password is unchanged.
     #[command(hide = true)]
     Role(Change<UserRoleArguments>),
     /// Remove a user; its connections are closed on all nodes.
@@ -411,9 +411,9 @@ pub(crate) struct NewPasswordArguments {
 pub(crate) enum UserRole {
     /// Use MQTT and status queries, as policies allow.
     Client,
-    /// Also read the management API.
+    /// Read the management API, but change and publish nothing.
     Viewer,
-    /// Also manage clients and nodes.
+    /// Also read payloads, and manage clients and nodes.
     Operator,
     /// Full access.
     Admin,

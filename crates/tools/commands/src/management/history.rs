@@ -147,7 +147,8 @@ fn messages(MessagesArguments { topic, client_id, condition, range }: &MessagesA
     }
 
     let row = |Record { at, id, client_id, message, .. }: &Record| {
-        let mut payload = message.payload.as_deref().unwrap_or("(binary)").to_owned();
+        let substitute = if message.payload_hidden { crate::payload::HIDDEN } else { "(binary)" };
+        let mut payload = message.payload.as_deref().unwrap_or(substitute).to_owned();
         if let Some((end, _)) = payload.char_indices().nth(PREVIEW_CHARS_MAX) {
             payload.replace_range(end.., "…");
         }

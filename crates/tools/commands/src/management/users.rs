@@ -292,7 +292,7 @@ fn change_password(arguments: &UserPasswordArguments) -> Result<(), Failure> {
     output::print_result(arguments.api.json, &changed, format_args!("changed the password of {}", printable(name)))
 }
 
-/// Only a warning, because scripts set the passwords that deployed devices already have.
+/// A node accepts a weak password for role `client`, because scripts set those that deployed devices already have.
 fn warn_about_password(name: &str, password: &str) {
     if let Some(problem) = secret_warning(password) {
         output::print_stderr(format_args!("warning: the new password {problem}"));

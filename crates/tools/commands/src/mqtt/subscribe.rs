@@ -111,7 +111,8 @@ pub(super) fn to_model(message: &v5::Publish) -> Message {
     };
 
     let topic = String::from_utf8_lossy(&message.topic).into_owned();
-    Message { topic, payload, payload_base64, qos: message.qos as u8, retain: message.retain, properties }
+    let qos = message.qos as u8;
+    Message { topic, payload, payload_base64, payload_hidden: false, qos, retain: message.retain, properties }
 }
 
 fn as_line(message: &Message) -> String {

@@ -57,9 +57,9 @@ fn a_new_user_of_the_same_name_inherits_nothing_but_a_changed_user_keeps_all() {
     subscribed(&cluster, 1, &device("second", "kept"), "t", 1).disconnect().unwrap();
     publish(&cluster, 0, "t", 1, 3..5);
     put_seller(&cluster, "third");
-    change(&cluster, "PUT", "users/seller", &json!({"role": "viewer"}));
+    change(&cluster, "PUT", "users/seller", &json!({"role": "operator", "password": "the fourth"}));
     assert_eq!(refused(&cluster, 0, &persistent(Version::V5, "kept")), Refused::Code(NOT_AUTHORIZED));
-    assert_eq!(take(&mut resume(&cluster, 2, &device("third", "kept")), 2), [3, 4]);
+    assert_eq!(take(&mut resume(&cluster, 2, &device("the fourth", "kept")), 2), [3, 4]);
 }
 
 #[test]

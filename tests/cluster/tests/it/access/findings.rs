@@ -147,12 +147,12 @@ fn a_deleted_sink(cluster: &Cluster) {
 
 fn a_demoted_user(cluster: &Cluster) {
     send(cluster, "PUT", "policies/default_policy", &json!({"effect": "allow", "actions": ["connect", "pub", "sub"]}));
-    send(cluster, "PUT", "users/reader", &json!({"password": "x", "role": "viewer"}));
+    send(cluster, "PUT", "users/reader", &json!({"password": "a long password", "role": "viewer"}));
 
     let _reader = subscribed(
         cluster,
         0,
-        &user_connect(Version::V5, "reader").account(Some("reader"), Some("x")),
+        &user_connect(Version::V5, "reader").account(Some("reader"), Some("a long password")),
         "$events/alarm_cleared",
         0,
     );

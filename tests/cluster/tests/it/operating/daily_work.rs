@@ -132,7 +132,7 @@ fn nouns_share_their_verbs(cluster: &Cluster) {
     fs::write(path, r#"{"type": "http", "url": "http://127.0.0.1:9/", "enabled": false}"#).unwrap();
 
     for (noun, first, second, shown) in [
-        ("users", "--new-password first", "--role viewer", "viewer"),
+        ("users", "--role operator --new-password the-first-one", "--role viewer", "viewer"),
         ("devices", "--property plant=north", "--property plant=south", "south"),
         ("block-rules", "--client-id north", "--client-id south", "south"),
         ("sinks", path, path, "127.0.0.1:9"),
@@ -144,7 +144,7 @@ fn nouns_share_their_verbs(cluster: &Cluster) {
     }
 
     // The change of role has kept the password.
-    let as_viewer = command(cluster, 0, "users remove sample --user sample --password first");
+    let as_viewer = command(cluster, 0, "users remove sample --user sample --password the-first-one");
     assert_fails(as_viewer, "it is viewer, and this needs admin");
 
     fs::write(path, "[sinks.sample]\ntype = 'http'\nurl = 'http://127.0.0.1:9/'\nenabled = false\ntimeout = '7s'")
@@ -310,7 +310,7 @@ fn each_command_needs_only_its_scope(cluster: &Cluster) {
 
     assert!(stdout(with(&plan, "export")).contains(USER.0));
     let manifest = NamedTempFile::new().unwrap();
-    let user = r#"{ role = "viewer", password = { from_env = "ROLLCALL_PASSWORD" } }"#;
+    let user = r#"{ role = "client", password = { from_env = "ROLLCALL_PASSWORD" } }"#;
     fs::write(&manifest, format!("[users]\n{} = {user}\n", USER.0)).unwrap();
     let apply = format!("apply {}", manifest.path().display());
     let (code, text) = outcome(with(&plan, &format!("{apply} --dry-run")).output());

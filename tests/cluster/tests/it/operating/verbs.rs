@@ -23,7 +23,7 @@ struct Operator<'c> {
 impl Operator<'_> {
     fn run(&self, arguments: &[&str]) -> Output {
         cli(self.cluster, (self.place, self.account), arguments)
-            .env("ROLLCALL_NEW_PASSWORD", "secret9")
+            .env("ROLLCALL_NEW_PASSWORD", "the ninth secret")
             .output()
             .unwrap()
     }
@@ -123,18 +123,20 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
     assert_eq!(admin.says(&["users", "add", "clerk", "--role", "viewer"]), "clerk is added with role viewer\n");
     assert!(admin.refuses(&["users", "add", "clerk"]).contains("412"), "it keeps what it has");
 
-    let clerk = Operator { account: ("clerk", "secret9"), ..operator };
+    let clerk = Operator { account: ("clerk", "the ninth secret"), ..operator };
     assert!(clerk.refuses(&["drain", "n1"]).contains("403"));
+    assert!(admin.refuses(&["users", "role", "clerk", "operator"]).contains("a higher role needs a password"));
+    admin.says(&["users", "set", "clerk", "--role", "admin"]);
     assert_eq!(admin.json(&["users", "role", "clerk", "operator"]), json!({"username": "clerk", "role": "operator"}));
 
     let listed = clerk.says(&["users", "list"]);
     assert!(listed.lines().any(|line| line.starts_with("clerk") && line.ends_with("operator")), "{listed}");
     assert!(admin.refuses(&["users", "role", "nobody-there", "viewer"]).contains("404"));
 
-    admin.says(&["users", "password", "clerk", "--new-password", "another"]);
+    admin.says(&["users", "password", "clerk", "--new-password", "another one"]);
     assert!(clerk.refuses(&["nodes"]).contains("401"), "the old password is none any more");
 
-    let clerk = Operator { account: ("clerk", "another"), ..operator };
+    let clerk = Operator { account: ("clerk", "another one"), ..operator };
     assert_eq!(clerk.json(&["nodes"])["nodes"].as_array().unwrap().len(), 3);
     assert_eq!(admin.json(&["users", "remove", "clerk"]), json!({"username": "clerk", "removed": true}));
     assert!(operator.refuses(&["users", "add", "other"]).contains("403"), "an operator has no say in that");

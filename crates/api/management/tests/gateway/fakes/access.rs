@@ -84,12 +84,13 @@ impl Admission for Fake {
     }
 
     fn is_action_allowed(&self, _: &Account, asked: &PermissionRequest<'_>) -> bool {
-        assert!(matches!(
-            (asked.action, asked.resource),
-            (rollcall_cluster::Action::Sub, "$events/#" | "$rollcall-alerts/#")
-        ));
+        assert_eq!(asked.action, rollcall_cluster::Action::Sub);
         assert!(asked.client_id.is_some_and(|id| !id.is_empty()), "a policy may ask for it");
-        *self.0.reads_events.lock().unwrap()
+
+        match asked.resource {
+            "$events/#" | "$rollcall-alerts/#" => *self.0.reads_events.lock().unwrap(),
+            _ => *self.0.reads_payloads.lock().unwrap(),
+        }
     }
 
     fn explain(&self, account: &Account, asked: &PermissionRequest<'_>) -> Explanation {

@@ -61,6 +61,8 @@ pub(crate) struct World {
     pub(crate) forbidden_id: Mutex<Option<&'static str>>,
     /// Whether policies let clients subscribe to all events.
     pub(crate) reads_events: Mutex<bool>,
+    /// Whether policies let clients subscribe to all other topics.
+    pub(crate) reads_payloads: Mutex<bool>,
     /// A block rule keeps everybody out of the management API.
     pub(crate) blocked: Mutex<bool>,
     /// Of users, policies and rules.
@@ -152,6 +154,7 @@ impl World {
             permission: Mutex::new(ConnectPermission::Allowed),
             forbidden_id: Mutex::new(None),
             reads_events: Mutex::new(true),
+            reads_payloads: Mutex::new(true),
             blocked: Mutex::new(false),
             access_version: AtomicU64::new(1),
             refusal: Mutex::new(None),

@@ -51,7 +51,7 @@ fn users_are_searched_filtered_by_role_and_counted() {
 }
 
 #[test]
-fn a_weak_password_is_rejected_only_on_request() {
+fn a_weak_password_of_a_client_is_rejected_only_on_request() {
     let (_running, mut connection) = running_as(Role::Admin);
     for (path, status) in [("users/user0", 200), ("users/user0/password", 204)] {
         let weak = call(&mut connection, "PUT", path, r#"{"password":"1","reject_weak_password":true}"#);
@@ -63,20 +63,60 @@ fn a_weak_password_is_rejected_only_on_request() {
 }
 
 #[test]
+fn a_management_role_gets_no_weak_or_unchecked_password() {
+    let (running, mut connection) = running_as(Role::Admin);
+    assert_eq!(
+        call(&mut connection, "PUT", "users/ada", r#"{"role":"viewer","password":"correct horse"}"#).status(),
+        201
+    );
+    let users = || running.world.cluster.lock().unwrap().users().clone();
+    let before = users();
+
+    let batch = |name: &str, password: Option<&str>| {
+        let version = before.get(name).map(|user| format!("{:016x}", user.tag()));
+        json!({"users": [{"username": name, "role": "admin", "password": password, "version": version}]}).to_string()
+    };
+    for (method, path, body) in [
+        ("PUT", "users/user0", r#"{"role":"admin"}"#),
+        ("PUT", "users/user0", r#"{"role":"viewer","password":"secret1"}"#),
+        ("PUT", "users/user0", r#"{"role":"admin","password":"correct horse","overlap_s":60}"#),
+        ("PUT", "users/ada", r#"{"role":"operator"}"#),
+        ("PUT", "users/ada", r#"{"password":"1","reject_weak_password":false}"#),
+        ("PUT", "users/ada/password", r#"{"password":"1"}"#),
+        ("PUT", "users/new", r#"{"role":"operator","password":"1"}"#),
+        ("PUT", "dry-run/users/user0", r#"{"role":"admin"}"#),
+        ("POST", "manifest/users", &batch("user0", None)),
+        ("POST", "manifest/users", &batch("new", Some("1"))),
+    ] {
+        assert_eq!(refusal(&call(&mut connection, method, path, body)), refused(422, "weak_password"), "{path} {body}");
+    }
+    assert_eq!(users(), before);
+
+    for body in [r#"{"role":"admin","password":"correct horse"}"#, r#"{"role":"viewer"}"#, r#"{"role":"viewer"}"#] {
+        assert_eq!(call(&mut connection, "PUT", "users/ada", body).status(), 200, "{body}");
+    }
+}
+
+#[test]
 fn user_crud_never_exposes_a_hash() {
     let (_running, mut connection) = running_as(Role::Admin);
-    let made = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"role":"viewer","password":"secret"}"#);
-    assert_eq!((made.status(), read(&made)), (201, json!({"username": "größe x", "role": "viewer", "scram": false})));
+    let made = call(
+        &mut connection,
+        "PUT",
+        "users/gr%C3%B6%C3%9Fe%20x",
+        r#"{"role":"operator","password":"a secret phrase"}"#,
+    );
+    assert_eq!((made.status(), read(&made)), (201, json!({"username": "größe x", "role": "operator", "scram": false})));
 
-    let again = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"role":"operator"}"#);
-    assert_eq!((again.status(), read(&again)["role"].as_str()), (200, Some("operator")));
+    let again = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"role":"viewer"}"#);
+    assert_eq!((again.status(), read(&again)["role"].as_str()), (200, Some("viewer")));
 
-    let kept = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"password":"other"}"#);
-    assert_eq!(read(&kept)["role"], "operator", "a new password alone leaves the role");
+    let kept = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"password":"another one"}"#);
+    assert_eq!(read(&kept)["role"], "viewer", "a new password alone leaves the role");
 
     let listed = call(&mut connection, "GET", "users", "");
     let expected = json!({"users": [
-        {"username": "größe x", "role": "operator"},
+        {"username": "größe x", "role": "viewer"},
         {"username": "root", "role": "admin"},
         {"username": "user0", "role": "client"},
     ], "next": null});
@@ -108,9 +148,9 @@ fn user_crud_never_exposes_a_hash() {
 fn a_password_change_derives_scram_keys_if_enabled_and_otherwise_removes_them() {
     let (_running, mut connection) = running_as(Role::Admin);
     for (path, body, status, scram) in [
-        ("users/dev", r#"{"password":"keyed one"}"#, 201, true),
+        ("users/dev", r#"{"role":"operator","password":"keyed one"}"#, 201, true),
         ("users/dev", r#"{"role":"viewer"}"#, 200, true),
-        ("users/dev", r#"{"password":"other"}"#, 200, false),
+        ("users/dev", r#"{"password":"another one"}"#, 200, false),
         ("users/dev/password", r#"{"password":"keyed two"}"#, 204, true),
     ] {
         assert_eq!(call(&mut connection, "PUT", path, body).status(), status, "{path} {body}");

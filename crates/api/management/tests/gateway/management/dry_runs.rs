@@ -10,7 +10,7 @@ fn a_dry_run_is_checked_and_refused_like_its_change_and_stores_nothing() {
     let applied = || running.world.cluster.lock().unwrap().applied();
     let before = applied();
     for (method, path, body, status, expected) in [
-        ("PUT", "users/new", r#"{"password":"keyed","role":"admin"}"#, 200, "role_raised"),
+        ("PUT", "users/new", r#"{"password":"keyed one","role":"admin"}"#, 200, "role_raised"),
         ("PUT", "policies/p", r#"{"effect":"allow","actions":["sub"]}"#, 200, "allows_all_topics"),
         ("PUT", "block-rules/b", r#"{"kind":"client_id","include":"a,b"}"#, 200, "literal_text"),
         ("PUT", "fleets/f", r#"{"usernames":["a"]}"#, 200, "no_devices"),

@@ -48,7 +48,16 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
 
     add_password_changes(&mut plan, different);
     let steps = UserSteps::new(&input, &plan);
-    plan.warnings.extend(steps.after.iter().flatten().filter_map(weak_password));
+    let (devices, staff): (Vec<_>, Vec<_>) =
+        steps.after.iter().flatten().partition(|user| user.role == Some(Role::Client));
+
+    // A node would reject these too, but only after the other changes are made.
+    let errors: Vec<_> = staff.into_iter().filter_map(weak_password).map(|error| input.describe(&error)).collect();
+    if !errors.is_empty() {
+        return Err(diff::rejection(&errors));
+    }
+
+    plan.warnings.extend(devices.into_iter().filter_map(weak_password));
     warnings.extend(plan.warnings.iter().map(|warning| input.describe(warning)));
 
     let notes = plan.findings.iter().filter(|one| !one.is_warning());
@@ -84,7 +93,7 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
 /// Does not name the weakness, because that would help the readers of a CI log to guess the password.
 fn weak_password(user: &GivenUserChange) -> Option<ManifestFinding> {
     password_weakness(&user.username, user.password.as_deref()?)?;
-    Some(finding(USERS, &user.username, PASSWORD, "the password is weak"))
+    Some(finding(USERS, &user.username, PASSWORD, "the password is weak; only role client may have such a password"))
 }
 
 /// Returns the stored users whose password differs from the given one.
