@@ -26,6 +26,7 @@ pub(crate) mod quota_messages;
 mod reloaded_files;
 mod replaced_credentials;
 mod revocation_lists;
+mod roles;
 pub(crate) mod slowed;
 pub(crate) mod suspensions;
 mod tls_devices;
