@@ -200,7 +200,7 @@ impl Admission {
             Some(("sso", _)) => self.users.has_identity_provider(),
             Some(("token", id)) => self.users.token(id).is_some(),
             Some(("key", secret_id)) => self.users.has_access_key(secret_id),
-            _ => name == super::SECRET_HOLDER,
+            _ => name == Account::SECRET_HOLDER,
         }
     }
 

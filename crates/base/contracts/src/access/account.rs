@@ -53,9 +53,6 @@ impl fmt::Debug for Credential {
     }
 }
 
-/// The user name recorded for changes made by a caller that authenticated with the cluster secret.
-const SECRET_HOLDER: &str = "cluster-secret";
-
 /// An authenticated user. Its `Debug` output contains no secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Account {
@@ -96,6 +93,9 @@ pub struct Account {
 }
 
 impl Account {
+    /// The user name recorded for changes made by a caller that authenticated with the cluster secret.
+    pub const SECRET_HOLDER: &str = "cluster-secret";
+
     /// Creates an externally authenticated user with no optional attributes.
     #[must_use]
     pub fn new(username: impl Into<String>, role: Role) -> Self {
@@ -134,13 +134,13 @@ impl Account {
     /// Creates the administrator that a caller becomes by proving a cluster secret.
     #[must_use]
     pub fn secret_holder() -> Self {
-        Account { origin: AccountOrigin::ApiToken, ..Account::new(SECRET_HOLDER, Role::Admin) }
+        Account { origin: AccountOrigin::ApiToken, ..Account::new(Self::SECRET_HOLDER, Role::Admin) }
     }
 
     /// The names of all other accounts with this origin have a prefix, such as `token:`.
     #[must_use]
     pub fn is_secret_holder(&self) -> bool {
-        self.origin == AccountOrigin::ApiToken && self.username == SECRET_HOLDER
+        self.origin == AccountOrigin::ApiToken && self.username == Self::SECRET_HOLDER
     }
 
     /// Returns the account that replaces this one, if a refresh has changed the permissions since the login.
