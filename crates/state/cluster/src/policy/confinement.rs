@@ -2,7 +2,7 @@
 
 use super::{Action, Effect, Policy, index::RuleIndex, request::AccessRequest, rule::Rule, unreachable_policies};
 use rollcall_expression::ClientInfo;
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
 impl Policy {
     /// Returns true if the clients that this policy names lose the default policy.
@@ -27,8 +27,8 @@ impl Policy {
         Policy { name: self.name.clone(), username, client_id, ip, ..Policy::default_policy() }
     }
 
-    pub(super) fn without_name(self) -> Policy {
-        Policy { name: String::new(), ..self }
+    pub(super) fn into_client_patterns(self) -> [Option<String>; 3] {
+        [self.username, self.client_id, self.ip]
     }
 }
 
@@ -75,9 +75,9 @@ pub fn lifted_confinements<'p>(before: &'p [Policy], after: &[Policy]) -> Vec<&'
     let (Some(old_default), Some(new_default)) = (default_in(before), default_in(after)) else { return Vec::new() };
 
     let confined = after.iter().filter(|policy| policy.confines()).map(Policy::for_named_clients);
-    let same: HashSet<Policy> = confined.clone().map(Policy::without_name).collect();
+    let same: BTreeSet<_> = confined.clone().map(Policy::into_client_patterns).collect();
     let mut lifted: Vec<&Policy> = before.iter().filter(|policy| policy.confines()).collect();
-    lifted.retain(|policy| !same.contains(&policy.for_named_clients().without_name()));
+    lifted.retain(|policy| !same.contains(&policy.for_named_clients().into_client_patterns()));
     if lifted.is_empty() {
         return lifted;
     }
@@ -93,6 +93,6 @@ pub fn lifted_confinements<'p>(before: &'p [Policy], after: &[Policy]) -> Vec<&'
     });
 
     let shadowed = unreachable_policies(&earlier.chain(probes).collect::<Vec<_>>());
-    let shadowed: HashSet<usize> = shadowed.iter().filter_map(|probe| probe.name.parse().ok()).collect();
+    let shadowed: BTreeSet<usize> = shadowed.iter().filter_map(|probe| probe.name.parse().ok()).collect();
     lifted.into_iter().enumerate().filter(|(number, _)| !shadowed.contains(number)).map(|(_, policy)| policy).collect()
 }

@@ -6,7 +6,7 @@
 
 use super::{Effect, Policy};
 use serde::{Deserialize, Serialize};
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
 /// Starts the name of each policy that the upgrade writes.
 pub const UNCONFINED_PREFIX: &str = "unconfined-0.6";
@@ -54,9 +54,9 @@ pub(crate) fn keep_access(stored: &mut Vec<Policy>, kept: KeptAccess) {
         return;
     }
 
-    let mut seen = HashSet::new();
+    let mut seen = BTreeSet::new();
     let named = stored.iter().filter(|policy| policy.confines()).map(Policy::for_named_clients);
-    let mut added: Vec<Policy> = named.filter(|policy| seen.insert(policy.clone().without_name())).collect();
+    let mut added: Vec<Policy> = named.filter(|policy| seen.insert(policy.clone().into_client_patterns())).collect();
     for (number, policy) in (1..).zip(&mut added) {
         let source = &policy.name[..policy.name.floor_char_boundary(NAME_BYTES_MAX)];
         let suffix = if source == policy.name { String::new() } else { format!("-{number}") };
