@@ -5,6 +5,7 @@ mod lockout;
 mod permissions;
 mod viewers;
 
+use super::confinement::use_default_policy;
 use crate::common::{call, json_of};
 use rollcall_test_cluster::{
     Cluster, Options,
@@ -37,13 +38,7 @@ fn add_token(cluster: &Cluster, token: &Value) -> String {
 /// Starts one node with the policies of a new cluster, and with [`VIEWER`].
 fn cluster_with_default_policy() -> Cluster {
     let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
-
-    let default_policy = json!({"effect": "allow", "actions": ["connect", "pub", "sub"]});
-    change(&cluster, "PUT", "policies/default_policy", &default_policy);
-    for name in ["nobody-connects", "all-others-may", "operators-read-events"] {
-        change(&cluster, "DELETE", &format!("policies/{name}"), &Value::Null);
-    }
-
+    use_default_policy(&cluster);
     add_user(&cluster, VIEWER.0, "viewer");
     cluster
 }

@@ -18,7 +18,7 @@ const PAYLOAD: &str = "pin-4711";
 
 fn allow_reading(cluster: &Cluster, username: &str, filter: &str) {
     let policy = json!({"effect": "allow", "actions": ["sub"], "username": username, "resources": [filter]});
-    change(cluster, "PUT", "policies/reader", &policy);
+    change(cluster, "PUT", &format!("policies/{}", username.replace(':', "-")), &policy);
 }
 
 /// Stores one message on `locks/1` in every place that keeps messages, and returns the paths that show it.
