@@ -33,7 +33,9 @@ function withVisibleControls(text) {
  * @param {string} [format]
  */
 export function payloadPreview({ payload, payload_base64, payload_hidden }, format = "text") {
-  if (payload_hidden) return html`<span class="soft" title=${WHY_HIDDEN}>hidden: no policy allows you to read it</span>`;
+  if (payload_hidden) {
+    return html`<span class="soft" title=${WHY_HIDDEN}>hidden: no policy allows you to read it</span>`;
+  }
   const whole = payload ?? payload_base64 ?? "";
   if (whole === "") return html`<span class="soft">empty</span>`;
   // Slicing first keeps a list of large payloads cheap. The limit is a multiple of 4, so Base64 stays valid.

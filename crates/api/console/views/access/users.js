@@ -20,7 +20,8 @@ const PASSWORD_HINT = "At least 8 characters, and not a common word or the user 
 /** @type {Record<string, string>} */
 const ROLE_HINTS = {
   client: "Uses MQTT and the HTTP data port, as policies allow. Cannot use the console.",
-  viewer: "Reads the console and the management API. Publishes nothing, and sees only the payloads that a policy allows.",
+  viewer:
+    "Reads the console and the management API. Publishes nothing, and sees only the payloads that a policy allows.",
   operator: "Reads everything, including payloads, and manages clients, messages and nodes.",
   admin: "Manages everything, including users, policies and backups.",
 };

@@ -110,6 +110,37 @@ fn can_match_prefix(pattern: &str, prefix: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rollcall_cluster::{ResourceChange, ResourceKey, ResourcePut};
+    use rollcall_resources::{DynResourceKind, sso::SsoProviderKind};
+    use serde_json::json;
+
+    fn provider(role: &str) -> ResourceChange {
+        let rules = json!([{"claims": {"sub": "b"}, "role": role}]);
+        let body = json!({"issuer": "https://login.example.com", "audiences": ["a"], "rules": rules});
+        let content = DynResourceKind::of::<SsoProviderKind>().validate(&body).unwrap();
+        ResourceChange::Put(ResourcePut { key: ResourceKey::new(PROVIDERS, "staff"), content, count_max: 1 })
+    }
+
+    #[test]
+    fn without_a_stored_administrator_single_sign_on_must_keep_granting_the_role() {
+        let state = ClusterState::default();
+        let deletion = ResourceChange::Delete(ResourceKey::new(PROVIDERS, "staff"));
+
+        for (change, adds_user, expected) in [
+            (provider("admin"), false, false),
+            (provider("operator"), false, true),
+            (deletion.clone(), false, true),
+            (deletion, true, false),
+        ] {
+            let mut changes = ChangeSet::new(&state);
+            changes.change_resource(provider("admin"));
+            changes.resources.before = changes.resources.after.clone();
+
+            changes.change_resource(change);
+            changes.set_user(&state, "root", adds_user.then_some(Role::Admin));
+            assert_eq!(removes_last_admin(&state, &changes, ClusterTime(0)), expected);
+        }
+    }
 
     #[test]
     fn a_pattern_can_match_a_prefix_unless_a_literal_differs_or_it_is_too_short() {
