@@ -25,6 +25,8 @@ const SCALED_IDLE_PERIOD: Duration = Duration::from_secs(10);
 const BYSTANDER_BYTES_PER_DEVICE_MAX: f64 = 20.0;
 /// The traffic is encrypted, so a client id shows by its size. This one exceeds the variation of the idle traffic.
 const LONG_ID_BYTES: usize = 30_000;
+/// A filter of more than 1 KiB has no pattern, so subscribers have shorter ids. Those of one profile add up to a long one.
+const SUBSCRIBER_ID_BYTES: usize = 900;
 /// More than a node reconciles in one round.
 const FEW_CONNECTIONS: usize = 64;
 const ADDED_CONNECTIONS: usize = 400;
@@ -157,8 +159,13 @@ impl Scenario<'_> {
         let long = "x".repeat(LONG_ID_BYTES);
         let work = || {
             for (index, profile) in PROFILES.into_iter().enumerate() {
-                let prefix = format!("{long}{index}");
-                run_devices(self.cluster, &self.hosts, &mut self.backend, &prefix, self.hosts.len(), profile);
+                let devices =
+                    Devices::connect(self.cluster, &self.hosts, &format!("{long}{index}"), self.hosts.len(), profile);
+                devices.drop_sockets(self.cluster, self.hosts[0]);
+
+                let prefix = format!("{}{index}", "y".repeat(SUBSCRIBER_ID_BYTES));
+                let count = LONG_ID_BYTES / SUBSCRIBER_ID_BYTES;
+                run_devices(self.cluster, &self.hosts, &mut self.backend, &prefix, count, profile);
             }
         };
         let traffic = self.meter.measure(work, self.period);
