@@ -22,7 +22,7 @@ pub(crate) struct ChangeSet {
     /// As in [`ClusterState::stored_policies`].
     pub(super) policies: Option<Versions<Vec<Policy>>>,
     /// See [`ClusterState::has_confinement`].
-    has_confinement: bool,
+    pub(super) has_confinement: bool,
     pub(super) deleted_users: BTreeSet<String>,
     pub(super) revoked_tokens: Vec<ApiToken>,
     /// A new user has no earlier role.
