@@ -16,8 +16,9 @@ impl ChangeSet {
             return set;
         }
 
-        let revoked_tokens = revoked.into_iter().cloned().collect();
-        Some(ChangeSet { revoked_tokens, ..set.unwrap_or_else(|| ChangeSet::new(state)) })
+        let mut set = set.unwrap_or_else(|| ChangeSet::new(state));
+        set.revoked_tokens = revoked.into_iter().cloned().collect();
+        Some(set)
     }
 }
 
