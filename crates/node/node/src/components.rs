@@ -2,9 +2,9 @@
 //! returns.
 
 use crate::{
+    clear_text,
     limit_overrides::{self, LeaderLimits},
     memory::ProcessMemory,
-    peers::clear_text,
     settings,
 };
 use rollcall_admission::Admission;

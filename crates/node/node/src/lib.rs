@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod check;
+mod clear_text;
 mod components;
 #[cfg(test)]
 mod enhanced_auth_test;

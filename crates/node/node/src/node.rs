@@ -9,11 +9,12 @@
 //! Shutdown runs in reverse order and disconnects the clients first.
 
 use crate::{
+    clear_text,
     components::{ComponentInputs, Components},
     ignored_settings,
     listeners::NodeListeners,
     metrics_text, open_files,
-    peers::{calls::PeerCallDispatcher, certificates, clear_text, generated_secret},
+    peers::{calls::PeerCallDispatcher, certificates, generated_secret},
     proxy_log,
     readiness::{LogHooks, NodeReadiness},
     settings, tls_files,

@@ -26,6 +26,7 @@ mod secret;
 mod server;
 mod snapshot;
 mod streams;
+mod tls;
 mod transport;
 
 pub use config::{ConfigError, Listen, MeshConfig, MeshTls, NodeIdentity};

@@ -5,7 +5,7 @@ use crate::{
     metrics::Metrics,
     resolve::Resolve,
     secret::Secret,
-    transport::tls::TlsContext,
+    tls::TlsContext,
 };
 use parking_lot::Mutex;
 use rollcall_contracts::PeerHandler;

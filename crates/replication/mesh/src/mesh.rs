@@ -15,10 +15,8 @@ use crate::{
     secret::Secret,
     server::listen,
     snapshot::{self, OutgoingSnapshot},
-    transport::{
-        dial,
-        tls::{CertificateSource, TlsContext},
-    },
+    tls::{CertificateSource, TlsContext},
+    transport::dial,
 };
 use async_trait::async_trait;
 use bytes::Bytes;

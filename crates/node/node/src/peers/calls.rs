@@ -1,6 +1,6 @@
 //! Dispatches calls from other nodes to the component that handles them.
 
-use crate::{components::Components, peers::clear_text};
+use crate::{clear_text, components::Components};
 use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_contracts::{IncomingSnapshot, PeerCall, PeerHandler};

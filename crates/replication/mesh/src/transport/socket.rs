@@ -6,10 +6,8 @@
 use crate::{
     limits::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, READ_BUFFER_BYTES},
     local::LocalNode,
-    transport::{
-        connection::{AcceptedStream, ConnectionAuth},
-        tls::CertificateSource,
-    },
+    tls::CertificateSource,
+    transport::connection::{AcceptedStream, ConnectionAuth},
 };
 use rollcall_contracts::WhenWoken;
 use rustls::{AlertDescription, CertificateError, InvalidMessage};

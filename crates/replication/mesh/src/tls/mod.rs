@@ -1,6 +1,8 @@
 //! The rustls configurations of the mesh: mutual TLS 1.3, with the files of `[cluster.tls]` or derived certificates.
 
-use crate::{config::MeshTls, transport::derived_certificates};
+mod derived_certificates;
+
+use crate::config::MeshTls;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     client::Resumption,
