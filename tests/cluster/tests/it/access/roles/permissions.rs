@@ -156,7 +156,8 @@ fn each_role_and_scope_allows_exactly_its_operations_on_every_port() {
     assert!(without_row.is_empty(), "add these routes to permissions.txt: {without_row:#?}");
 
     let differences: Vec<String> = thread::scope(|scope| {
-        let (cluster, rows) = (&cluster, &rows);
+        let cluster = &cluster;
+        let rows = &rows;
         let columns = callers.iter().enumerate();
         let checks: Vec<_> =
             columns.map(|(column, caller)| scope.spawn(move || caller.differences(cluster, column, rows))).collect();
