@@ -161,6 +161,11 @@ fn start(source: Source<'_>, patterns: &[String], folder: &std::path::Path) -> (
     put_rule(&cluster, "device-identities/reserved", &json!({}));
     let addresses = cluster.nodes[0].addresses;
     let login = source.grant(&cluster, patterns);
+
+    // The sender has topics of its own, so it could otherwise call no other client.
+    let events = json!({"name": "events", "effect": "allow", "actions": ["sub"], "resources": ["$events/#"]});
+    assert!(api(&cluster, 0, "POST", "policy-changes", &json!({"set": [events], "place": 0})).status < 300);
+
     (cluster, Sender { addresses, mqtts, https, authority: ca.pem(), certificate: identity(&ca, "meter"), login })
 }
 
