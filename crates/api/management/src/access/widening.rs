@@ -12,8 +12,8 @@ const WIDENS_ACCESS: Problem = Problem::new(
     StatusCode::CONFLICT,
     "widens_access",
     "nothing was changed: clients that an allow policy confines would get default_policy, which allows every topic. \
-     To take their access away, change that policy's effect to deny, or remove default_policy. To give them every \
-     topic, add --widen (in the API, ?widen=true)",
+     To take their access away, give that policy the effect deny and no resources, or remove default_policy. To give \
+     them every topic, add --widen (in the API, ?widen=true)",
 );
 
 pub(crate) fn ensure_confirmed(call: &Call<'_>, change: &ManagedChange) -> Result<(), Problem> {

@@ -1,7 +1,7 @@
 //! Policies compiled for fast authorization decisions.
 
 use super::rule::Rule;
-use super::{Action, Effect, Policy, PolicyError};
+use super::{Action, CredentialRules, Effect, Policy, PolicyError};
 use super::{confinement::Confinement, index::RuleIndex, isolation::OwnTopics, request::AccessRequest};
 use crate::Role;
 use rollcall_expression::ClientInfo;
@@ -246,7 +246,8 @@ impl CompiledPolicies {
 
 /// An ACL that denies a device's topics and leaves the rest to a default must still protect that device.
 fn needs_explicit_rule(request: &AccessRequest<'_>) -> bool {
-    request.credential_rules.is_some() && request.is_point_to_point()
+    let protects_devices = |acl: &CredentialRules| !acl.is_from_backend() || !acl.rules.is_empty();
+    request.credential_rules.is_some_and(protects_devices) && request.is_point_to_point()
 }
 
 /// Reading payloads is a permission that only a policy gives to a viewer.

@@ -6,6 +6,8 @@ use rollcall_expression::ClientInfo;
 /// How a policy selects users, from the most to the least specific.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Selection {
+    /// An upgrade has kept the user's access.
+    Unconfined,
     OneUser,
     Pattern,
     AllUsers,
@@ -29,10 +31,12 @@ impl OwnTopics {
         }
 
         let mut entries = Vec::new();
-        for policy in confining {
+        let has_default = policies.contains(&Policy::default_policy());
+        for policy in confining.chain(policies.iter().filter(|policy| has_default && policy.is_unconfined())) {
             // An HTTP request needs no client id, so leaving it out must not avoid a policy.
             let users = Policy { client_id: None, ..policy.for_named_clients() };
             let selection = match &users.username {
+                _ if policy.is_unconfined() => Selection::Unconfined,
                 Some(name) if name.contains(['*', '?']) || name.contains("${") => Selection::Pattern,
                 Some(_) => Selection::OneUser,
                 None => Selection::AllUsers,
@@ -115,6 +119,15 @@ mod tests {
             }
             policies.rotate_left(1);
         }
+    }
+
+    #[test]
+    fn a_user_that_an_upgrade_left_unconfined_has_no_own_topics() {
+        let unconfined = Policy { name: crate::UNCONFINED_PREFIX.to_owned(), ..Policy::default_policy() };
+        let policies = [allow(None, "devices/${ClientId}/#"), unconfined, Policy::default_policy()];
+
+        assert!(!has_own_topics(&policies, "backend"));
+        assert!(has_own_topics(&policies[..2], "backend"));
     }
 
     #[test]
