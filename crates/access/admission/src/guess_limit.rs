@@ -9,7 +9,13 @@ use crate::{
     failure_limit::{FailureLimit, network},
 };
 use rollcall_contracts::{FINGERPRINT_BYTES, SourceAddress};
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// How long a wrong password is rejected without a check. A backend may have learned it since.
+const WRONG_PASSWORD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Who tries to log in.
 #[derive(Clone, Copy)]
@@ -51,7 +57,14 @@ pub(crate) enum Scope {
 enum Guess {
     /// A fast check has missed, and the hash may still match.
     Counted,
-    Wrong,
+    /// With the time of its last check.
+    Wrong(Instant),
+}
+
+impl Guess {
+    fn is_wrong_at(self, now: Instant) -> bool {
+        matches!(self, Guess::Wrong(checked_at) if now.duration_since(checked_at) < WRONG_PASSWORD_TIMEOUT)
+    }
 }
 
 /// Each cache is bounded. An evicted guess counts again, and an evicted client is treated like a new one.
@@ -79,8 +92,9 @@ impl GuessLimit {
         };
 
         let user_tag = user_tag();
+        let now = Instant::now();
         let is_wrong =
-            |scope| self.guesses.get(&self.key(attempt, user_tag, scope), |guess| *guess) == Some(Guess::Wrong);
+            |scope| self.guesses.get(&self.key(attempt, user_tag, scope), |guess| guess.is_wrong_at(now)) == Some(true);
         if is_wrong(Scope::AnyClient) || is_wrong(Scope::ThisClient) {
             return Err(wait);
         }
@@ -115,7 +129,7 @@ impl GuessLimit {
 
     pub(crate) fn record_wrong(&self, caller: Caller<'_>, key: CacheKey) {
         self.record_miss(caller, key);
-        self.guesses.insert(key, Guess::Wrong);
+        self.guesses.insert(key, Guess::Wrong(Instant::now()));
     }
 
     pub(crate) fn record_login(&self, caller: Caller<'_>) {
@@ -152,5 +166,19 @@ impl GuessLimit {
 
     fn client_key(&self, caller: Caller<'_>) -> Option<CacheKey> {
         Some(self.known_clients.key_of((network(caller.source), caller.name, caller.client_id?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_password_is_checked_again_after_a_timeout() {
+        let checked_at = Instant::now();
+
+        assert!(Guess::Wrong(checked_at).is_wrong_at(checked_at + WRONG_PASSWORD_TIMEOUT / 2));
+        assert!(!Guess::Wrong(checked_at).is_wrong_at(checked_at + WRONG_PASSWORD_TIMEOUT));
+        assert!(!Guess::Counted.is_wrong_at(checked_at));
     }
 }

@@ -111,6 +111,11 @@ pub(crate) async fn set_password(
     let overlap_ends_at = user_changes::overlap_end(call, overlap_s, true)?;
     call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
 
+    // Otherwise the holder of an outgoing password could end its successor.
+    if call.deps.admission.has_previous_password(call.caller.account()) && call.caller.name() == username {
+        return Err(Problem::FORBIDDEN.with_detail("a replaced password cannot set the next one; use the current one"));
+    }
+
     let role = call.read_state(|state| state.user(&username).map(|user| user.role))?.ok_or(Problem::NO_SUCH_USER)?;
     password_strength::check_password(&username, role, &password, reject_weak_password)?;
 
