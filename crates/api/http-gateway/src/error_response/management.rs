@@ -117,8 +117,8 @@ impl Problem {
     pub const OVERLAP_IN_PROGRESS: Problem = Problem::new(
         StatusCode::CONFLICT,
         "overlap_in_progress",
-        "the user's previous password is still valid; end that with `rollcall users end-overlap` first, or omit the \
-         overlap to end both passwords",
+        "the user's previous password is still valid; end that with `rollcall users end-overlap` first, or set \
+         another password without an overlap to end both",
     );
     pub const RULE_BLOCKS_ADMIN: Problem = Problem::new(
         StatusCode::CONFLICT,

@@ -36,7 +36,8 @@ fn of_ended_sign_ins<'a>(state: &'a ClusterState, set: &ChangeSet, by: &str) -> 
 
 pub(super) fn of(changes: &ChangeSet) -> impl Iterator<Item = ChangeFinding> {
     changes.revoked_tokens.iter().map(|token| {
-        let message = format!("the token {:?} is revoked, because {} created it", token.remark, token.created_by);
+        let name = if token.remark.is_empty() { &token.id } else { &token.remark };
+        let message = format!("the token {name:?} is revoked, because {} created it", token.created_by);
         ChangeFinding::warning("token_revoked", "tokens", &token.id, message)
     })
 }

@@ -116,7 +116,7 @@ fn read_previous_password(api: &Api, name: &str) -> Result<PreviousPassword, Fai
 fn print_previous_password(previous: PreviousPassword) -> Result<(), Failure> {
     let PreviousPassword { ends_at, connections, client_ids, logins, missing_nodes, .. } = previous;
     output::print(format!(
-        "\nthe previous password is valid until {}; connections with it: {connections}",
+        "\nthe previous password is valid until {}; connections with it: {connections}\n",
         utc(ends_at)
     ))?;
 
