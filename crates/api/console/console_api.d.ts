@@ -683,6 +683,7 @@ declare namespace Api {
     "topic": string;
   };
   type GivenPassword = {
+    "overlap_s"?: number | null;
     "password": string;
     "reject_weak_password"?: boolean;
   };
@@ -777,6 +778,7 @@ declare namespace Api {
     "scopes"?: Array<Api.Scope> | null;
   };
   type GivenUser = {
+    "overlap_s"?: number | null;
     "password"?: string | null;
     "reject_weak_password"?: boolean;
     "role"?: Api.Role | null;
@@ -1075,6 +1077,7 @@ declare namespace Api {
   type Message = {
     "payload"?: string | null;
     "payload_base64"?: string | null;
+    "payload_hidden"?: boolean;
     "properties": Api.Properties;
     "qos": number;
     "retain": boolean;
@@ -1383,6 +1386,19 @@ declare namespace Api {
     "synthetic": boolean;
     "timestamp": number;
     "username"?: string | null;
+  };
+  type PreviousPassword = {
+    "client_ids": Array<string>;
+    "connections": number;
+    "ends_at": number;
+    "logins": Array<Api.PreviousPasswordLogin>;
+    "missing_nodes": Array<string>;
+    "next"?: string | null;
+  };
+  type PreviousPasswordLogin = {
+    "address": string;
+    "at": number;
+    "client_id"?: string | null;
   };
   type Problem = {
     "code": string;
@@ -1986,10 +2002,12 @@ declare namespace Api {
     "shadowed_by": Array<string>;
   };
   type User = {
+    "overlap_ends_at"?: number | null;
     "role": Api.Role;
     "username": string;
   };
   type UserAlone = {
+    "overlap_ends_at"?: number | null;
     "role": Api.Role;
     "scram": boolean;
     "username": string;
@@ -2581,6 +2599,10 @@ interface ApiPaths {
   };
   "users/{username}/password": {
     PUT: { body: Api.GivenPassword; response: null };
+  };
+  "users/{username}/previous-password": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.PreviousPassword };
   };
   "whoami": {
     GET: { body: never; response: Api.Whoami };
