@@ -1,4 +1,5 @@
-//! Counts failed authentications and guesses against their limits. `guess_limit.rs` decides what a reached limit means.
+//! Counts failed authentications and guesses against their limits.
+//! `credentials/guess_limit.rs` decides what a reached limit means.
 //!
 //! Failures are counted per source address. Behind a load balancer or gateway, all clients share one address, and one
 //! attacker must not lock out the others. Each address is therefore split into buckets with separate limits, and a user

@@ -13,7 +13,6 @@ mod config;
 mod credentials;
 mod failure_limit;
 mod gate;
-mod guess_limit;
 mod hashing;
 mod keyed_limit;
 mod last_second;

@@ -1,11 +1,7 @@
 //! The reloaded files of the listeners. Each certificate and each CA file is separate, so that an unusable one does not
 //! hold back the others.
 
-use crate::{
-    authorities::{check_authority, verifier},
-    metrics::record_reload,
-    renewal::check_renewal,
-};
+use crate::{authorities::verifier, authority_check::check_authority, metrics::record_reload, renewal::check_renewal};
 use rollcall_reload::{FileReader, Purpose, Source, check_certificate};
 use rollcall_text_files::Pem;
 use rustls::{

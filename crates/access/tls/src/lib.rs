@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod authorities;
+mod authority_check;
 mod certificates;
 mod client;
 mod entry;
@@ -27,7 +28,7 @@ mod verifier;
 mod version_1;
 mod withdrawals;
 
-pub use authorities::check_authority;
+pub use authority_check::check_authority;
 pub use certificates::{AdmittedClient, Certificates, ClientRefused, RegisteredAuthorities};
 pub use client::{
     UploadedCertificate, certificate_from_proxy, is_signed_by, parse_der_certificate, parse_uploaded_certificate,

@@ -46,6 +46,7 @@ pub use access::control::{
 pub use access::device_registry::{CertificateOutcome, DeviceRegistry, certificate_id};
 pub use access::enhanced::{AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator};
 pub use access::identities::{DEVICE_TOKEN_PREFIX, DeviceIdentities, IdentitiesUnavailable};
+pub use access::overlap::{ClusterOverlapUsage, OverlapLogin, OverlapUsage};
 pub use access::refresh::{
     DATABASE_AUTHENTICATOR, LoginSelector, RefreshCounts, RefreshProgress, ReloadedLogin, SavedLogin,
 };
@@ -71,7 +72,6 @@ pub use diagnostics::activity::{
     UndeliveredMessages,
 };
 pub use diagnostics::live::{LiveEvent, LiveStreamError, PacketFilter, TRACED_PAYLOAD_BYTES_MAX, TracedPacket};
-pub use diagnostics::overlap::{ClusterOverlapUsage, OverlapLogin, OverlapUsage};
 pub use diagnostics::policy_impact::{ClusterPolicyImpact, PolicyImpact};
 pub use diagnostics::search::{DelayedSubscriber, NodeSearchResult};
 pub use diagnostics::topic_counts::{ClusterTopicCounts, TopicCounts};

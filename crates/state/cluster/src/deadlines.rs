@@ -3,7 +3,7 @@
 //! Users give and see an end as wall-clock time. It is converted with the offset that the wall clock had when the object
 //! was written, so a later jump, or a leader with another clock, neither shortens nor extends it.
 
-use crate::{ApiToken, BlockRule};
+use crate::{ApiToken, BlockRule, PreviousPassword, access::tags};
 use rollcall_types::{ClusterTime, RealTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -29,6 +29,13 @@ impl ApiToken {
     #[must_use]
     pub fn end(&self) -> Option<EndTime> {
         self.expires_at.map(|at| EndTime { at, tag: self.tag() })
+    }
+}
+
+impl PreviousPassword {
+    #[must_use]
+    pub fn end(&self) -> EndTime {
+        EndTime { at: self.ends_at, tag: tags::of_overlap(self.ends_at) }
     }
 }
 

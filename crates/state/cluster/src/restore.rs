@@ -171,3 +171,14 @@ impl PasswordVerifiers {
         key.into_iter().chain(self.by_user.into_iter().map(|(name, verifier)| RestoredItem::Verifier(name, verifier)))
     }
 }
+
+impl PasswordHistory {
+    pub(crate) fn into_restore_items(self) -> impl Iterator<Item = RestoredItem> {
+        let PasswordHistory { numbers, mut previous } = self;
+
+        numbers.into_iter().map(move |(username, number)| {
+            let previous = previous.remove(&username);
+            RestoredItem::PasswordHistory { username, number, previous }
+        })
+    }
+}

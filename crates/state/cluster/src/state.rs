@@ -6,7 +6,6 @@ mod access;
 mod dependent_tokens;
 pub(crate) mod limit_changes;
 mod managed;
-mod passwords;
 mod policies;
 mod resources;
 mod restore;
@@ -16,8 +15,9 @@ mod users;
 
 use crate::{
     AccessState, ApiToken, BlockRule, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal,
-    CompiledPolicies, DeletedUsers, Effect, EndTime, InboxGroups, Liveness, MUTE_KIND, Member, PasswordVerifiers,
-    Policy, Resources, RestoreProgress, User, state::users::Users,
+    CompiledPolicies, DeletedUsers, Effect, EndTime, InboxGroups, Liveness, MUTE_KIND, Member, PasswordVerifier,
+    PasswordVerifiers, Policy, PreviousPassword, Resources, RestoreProgress, User, UserPasswords, VerifierKeyId,
+    state::users::Users,
 };
 use rollcall_types::{ClusterTime, GroupId, Incarnation, LogIndex, NodeId, PartitionId, RealTime, WallTime, formats};
 use serde::{Deserialize, Serialize};
@@ -271,6 +271,48 @@ impl ClusterState {
         self.users.get(username)
     }
 
+    /// The previous password may be past its deadline. See [`UserPasswords::valid_at`].
+    #[must_use]
+    pub fn passwords(&self, username: &str) -> Option<UserPasswords> {
+        let user = self.users.get(username)?.clone();
+
+        // The history already belongs to the backup's users.
+        if self.is_restoring() {
+            return Some(UserPasswords { user, number: 0, previous: None });
+        }
+
+        let number = self.password_history.numbers.get(username).copied().unwrap_or(0);
+        let previous = self.password_history.previous.get(username);
+        let previous = previous.map(|previous| (previous.clone(), self.overlap_deadline(previous)));
+
+        Some(UserPasswords { user, number, previous })
+    }
+
+    /// Returns the verifier of the current or previous password that has this user's hash.
+    #[must_use]
+    pub fn verifier_of(&self, key: &VerifierKeyId, user: &User) -> Option<PasswordVerifier> {
+        if self.users.get(&user.username) == Some(user) {
+            return self.verifiers.get(key, &user.username);
+        }
+
+        let previous = self.password_history.previous.get(&user.username)?;
+        let is_match = previous.password_hash.0 == user.password_hash && self.verifiers.key_id() == Some(*key);
+
+        previous.verifier.filter(|_| is_match)
+    }
+
+    /// Returns the first deadline of an overlap that is later than `after`.
+    #[must_use]
+    pub fn next_overlap_deadline(&self, after: ClusterTime) -> Option<ClusterTime> {
+        let deadlines = self.password_history.previous.values().map(|previous| self.overlap_deadline(previous));
+
+        deadlines.filter(|deadline| *deadline > after).min()
+    }
+
+    fn overlap_deadline(&self, previous: &PreviousPassword) -> ClusterTime {
+        self.written_offsets.deadline(previous.end(), &self.real_time)
+    }
+
     #[must_use]
     pub fn users(&self) -> &BTreeMap<String, User> {
         &self.users
@@ -392,7 +434,7 @@ impl ClusterState {
             let rules = self.access.block_rules().values().filter_map(BlockRule::end);
             let tokens = self.access.tokens().values().filter_map(ApiToken::end);
             let mutes = self.resources.of_kind(MUTE_KIND).into_iter().flat_map(|set| set.by_name().values());
-            let overlaps = self.password_history.previous.values().map(crate::PreviousPassword::end);
+            let overlaps = self.password_history.previous.values().map(PreviousPassword::end);
             let tags = rules.chain(tokens).chain(overlaps).map(|end| end.tag).chain(mutes.map(|mute| mute.tag));
             self.written_offsets.keep(tags, &self.real_time);
         }

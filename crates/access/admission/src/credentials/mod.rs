@@ -3,6 +3,7 @@
 pub(crate) mod api_token;
 pub(crate) mod basic;
 pub(crate) mod external_hashes;
+pub(crate) mod guess_limit;
 pub(crate) mod login_cache;
 pub(crate) mod password;
 pub(crate) mod secret_proof;

@@ -4,11 +4,11 @@ use crate::{
     AdmissionConfig, UpgradeQueue, UserSource, Verifiers,
     accounts::contract_role,
     credentials::{
+        guess_limit::{Allowance, Attempt, GuessLimit, Scope},
         login_cache::{CacheKey, LoginCache},
         password,
     },
     failure_limit::FailureLimit,
-    guess_limit::{Allowance, Attempt, GuessLimit, Scope},
     keyed_limit::KeyedLimit,
     metrics::AdmissionMetrics,
     overlap_logins::OverlapLogins,

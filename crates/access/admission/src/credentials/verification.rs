@@ -3,10 +3,10 @@
 
 use crate::{
     credentials::{
+        guess_limit::{Allowance, Attempt, Caller, Scope},
         login_cache::CacheKey,
         stored_passwords::{Login, StoredPasswords, UserSnapshot},
     },
-    guess_limit::{Allowance, Attempt, Caller, Scope},
     hashing::{
         pool::HashPool,
         queue::{Class, Disposition, Purpose},

@@ -7,8 +7,10 @@
 
 use crate::{
     Admission,
-    credentials::stored_passwords::Login,
-    guess_limit::{Allowance, Attempt, Caller, Scope},
+    credentials::{
+        guess_limit::{Allowance, Attempt, Caller, Scope},
+        stored_passwords::Login,
+    },
     hashing::queue::Class,
     metrics::AuthenticatorMetrics,
 };

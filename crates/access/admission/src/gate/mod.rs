@@ -11,11 +11,12 @@ pub(crate) mod chain;
 mod passwords;
 
 use crate::{
-    accounts::UserSource,
+    accounts::{UserSource, contract_role},
     config::AdmissionConfig,
     credentials::{
         basic::Credentials,
         external_hashes::ExternalHashes,
+        guess_limit::{Attempt, Caller, Scope},
         secret_proof,
         stored_passwords::{Login, StoredPasswords},
         stored_tokens::StoredTokens,
@@ -26,7 +27,6 @@ use crate::{
         access::{BLOCK_RULE, access_request},
         chain::ChainEntry,
     },
-    guess_limit::{Attempt, Caller, Scope},
     hashing::{pool::HashPool, queue::Class},
     metrics::AdmissionMetrics,
     rate::{Share, ShareLimiter},
@@ -450,6 +450,12 @@ impl rollcall_contracts::Admission for Admission {
             // Only its partition knows the keys of a device, so the broker checks them.
             Some(Credential::DeviceKey(_)) | None => false,
         }
+    }
+
+    fn is_demoted(&self, account: &Account) -> bool {
+        let is_lower = |user: rollcall_cluster::User| contract_role(user.role) < account.role;
+
+        account.origin == AccountOrigin::StoredUser && self.users.user(&account.username).is_some_and(is_lower)
     }
 
     fn has_previous_password(&self, account: &Account) -> bool {

@@ -2,8 +2,10 @@
 
 use crate::{
     Admission,
-    credentials::stored_passwords::{FastCheck, Login},
-    guess_limit::{Allowance, Attempt, Scope},
+    credentials::{
+        guess_limit::{Allowance, Attempt, Scope},
+        stored_passwords::{FastCheck, Login},
+    },
     hashing::queue::{Class, Purpose},
 };
 use rollcall_cluster::PasswordStatus;

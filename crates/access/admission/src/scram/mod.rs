@@ -8,7 +8,7 @@
 mod messages;
 
 use crate::scram_keys::{ITERATIONS, SALT_BYTES, hmac};
-use crate::{Admission, accounts::contract_role, guess_limit::Caller, metrics::AuthenticatorMetrics};
+use crate::{Admission, accounts::contract_role, credentials::guess_limit::Caller, metrics::AuthenticatorMetrics};
 use async_trait::async_trait;
 use messages::{ClientFinal, ClientFirst};
 use metrics::{Counter, counter, describe_counter};

@@ -201,6 +201,8 @@ async fn a_database_user_is_blocked_by_its_own_failures_and_not_by_unknown_names
     let (_, admission) = chained_with(config, vec![ChainEntry::external(Arc::new(Database))]);
     assert_eq!(of(&admission, "deleted", "secret").await, Err(AuthError::Rejected));
     assert!(of(&admission, "car", "secret").await.is_ok());
+    assert_eq!(of(&admission, "car", "first guess").await, Err(AuthError::Rejected), "a known client has one attempt");
+
     for (username, password) in [("unknown", "secret"), ("car", "guess"), ("car", "secret")] {
         assert!(matches!(of(&admission, username, password).await, Err(AuthError::TooManyFailures { .. })));
     }

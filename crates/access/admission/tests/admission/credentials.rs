@@ -2,7 +2,7 @@
 
 use crate::users::{HERE, admission, mqtt};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use rollcall_admission::{Admission, AdmissionConfig, hash_password};
+use rollcall_admission::{Admission, AdmissionConfig, UserSource as _, hash_password};
 use rollcall_cluster::Role;
 use rollcall_contracts::{Account, Admission as _, AuthError};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ async fn basic(admission: &Admission, header: &str) -> Result<Arc<Account>, Auth
 
 #[tokio::test]
 async fn basic_credentials_are_right_wrong_absent_or_unknown() {
-    let (_, admission) = admission(AdmissionConfig::default());
+    let (users, admission) = admission(AdmissionConfig::default());
     let right = [
         (header("user0:secret0"), "user0"),
         ("Basic dXNlcjA6c2VjcmV0MA==".to_owned(), "user0"),
@@ -31,7 +31,12 @@ async fn basic_credentials_are_right_wrong_absent_or_unknown() {
 
     for (header, username) in right {
         let account = basic(&admission, &header).await.unwrap();
-        assert_eq!(*account, Account::stored_user(username, rollcall_contracts::Role::Client));
+        let credential =
+            Some(rollcall_contracts::Credential::Password(users.passwords(username).unwrap().current_id()));
+        assert_eq!(
+            *account,
+            Account { credential, ..Account::stored_user(username, rollcall_contracts::Role::Client) }
+        );
     }
 
     let wrong = [

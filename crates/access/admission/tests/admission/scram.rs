@@ -4,7 +4,7 @@ use crate::users::{HERE, Users, admission};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hmac::{Hmac, KeyInit as _, Mac};
 use pbkdf2::pbkdf2_hmac;
-use rollcall_admission::{Admission, AdmissionConfig, ScramSha256, derive_scram_keys};
+use rollcall_admission::{Admission, AdmissionConfig, ScramSha256, UserSource as _, derive_scram_keys};
 use rollcall_cluster::Role;
 use rollcall_contracts::{
     Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator,
@@ -76,9 +76,11 @@ async fn exchange(scram: &ScramSha256, username: &str, password: &str) -> Result
 
 #[tokio::test]
 async fn scram_authenticates_both_sides_or_fails() {
-    let (_, _, scram) = world(AdmissionConfig::default());
+    let (users, _, scram) = world(AdmissionConfig::default());
     let account = exchange(&scram, "user0", "secret0").await.unwrap();
-    assert_eq!(*account, Account::stored_user("user0", rollcall_contracts::Role::Client));
+    let credential = Some(rollcall_contracts::Credential::Password(users.passwords("user0").unwrap().current_id()));
+    assert_eq!(*account, Account { credential, ..Account::stored_user("user0", rollcall_contracts::Role::Client) });
+
     assert_eq!(exchange(&scram, "colon", "se:cr:et").await.unwrap().username, "colon");
     for (username, password) in [("user0", "secret1"), ("user0", ""), ("nobody", "secret0"), ("colon", "secret0")] {
         assert_eq!(exchange(&scram, username, password).await, Err(AuthError::Rejected), "{username} {password}");

@@ -13,7 +13,7 @@ use rollcall_cluster::{
     ApiToken, ClusterState, Condition, FLEET_KIND, ManagedChange, ResourceKey, Restriction, Scope, SignIn,
     TOKEN_REMARK_BYTES_MAX,
 };
-use rollcall_contracts::{AccountOrigin, AuthError, Role};
+use rollcall_contracts::{AuthError, Role};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use std::sync::Arc;
 
@@ -149,17 +149,12 @@ pub(crate) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Resp
 
 fn is_caller_revoked(call: &Call<'_>) -> Result<bool, Problem> {
     let account = call.caller.account();
-    if call.deps.admission.is_deleted(account) || call.deps.admission.is_credential_replaced(account) {
-        return Ok(true);
+    if let Some(token) = &account.api_token {
+        return call.read_state(|state| !state.access().tokens().contains_key(&token.id));
     }
 
-    call.read_state(|state| match &account.api_token {
-        Some(token) => !state.access().tokens().contains_key(&token.id),
-        None if account.origin == AccountOrigin::StoredUser => {
-            state.user(&account.username).is_some_and(|user| user.role != rollcall_cluster::Role::Admin)
-        }
-        None => false,
-    })
+    let admission = &call.deps.admission;
+    Ok(admission.is_deleted(account) || admission.is_credential_replaced(account) || admission.is_demoted(account))
 }
 
 async fn checked_restriction(

@@ -8,6 +8,7 @@ pub(crate) mod control;
 pub(crate) mod device_registry;
 pub(crate) mod enhanced;
 pub(crate) mod identities;
+pub(crate) mod overlap;
 pub(crate) mod refresh;
 pub(crate) mod refusals;
 
@@ -240,6 +241,11 @@ pub trait Admission: Send + Sync + 'static {
 
     /// Returns true if the password or signing key of the login is no longer valid. The user and its session stay.
     fn is_credential_replaced(&self, _account: &Account) -> bool {
+        false
+    }
+
+    /// Returns true if the stored user now has a lower role than at this login.
+    fn is_demoted(&self, _account: &Account) -> bool {
         false
     }
 

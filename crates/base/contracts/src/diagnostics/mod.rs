@@ -2,7 +2,6 @@
 
 pub(crate) mod activity;
 pub(crate) mod live;
-pub(crate) mod overlap;
 pub(crate) mod policy_impact;
 pub(crate) mod search;
 pub(crate) mod topic_counts;

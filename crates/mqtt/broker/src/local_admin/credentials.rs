@@ -1,17 +1,25 @@
 //! Finds the connections that depend on a previous password or a replaced device key.
 
-use crate::{local_admin::LocalAdmin, peers::wire::PeerReply};
+use crate::{access::AccessEnforcer, connection::registry::Registry, peers::wire::PeerReply};
 use futures_util::{StreamExt as _, stream};
-use rollcall_contracts::{Credential, OverlapUsage};
+use rollcall_contracts::{Admission, Credential, DeviceIdentities, OverlapUsage};
 use rollcall_types::ClientId;
+use std::sync::Arc;
 
 /// The number of identities that are read at once.
 const KEY_CHECKS_IN_FLIGHT_MAX: usize = 256;
 /// Behind more CONNECTs of one client than this, its check fails.
 const CONNECT_WAITERS_MAX: usize = 64;
 
-impl LocalAdmin {
-    pub(super) async fn local_overlap_usage(&self, username: &str, after: &str, limit: u16) -> PeerReply {
+pub(super) struct CredentialChecks {
+    pub(super) admission: Arc<dyn Admission>,
+    pub(super) registry: Arc<Registry>,
+    pub(super) access: Arc<AccessEnforcer>,
+    pub(super) identities: Option<Arc<dyn DeviceIdentities>>,
+}
+
+impl CredentialChecks {
+    pub(super) async fn overlap_usage(&self, username: &str, after: &str, limit: u16) -> PeerReply {
         let mut usage = OverlapUsage { logins: self.admission.overlap_logins(username), ..OverlapUsage::default() };
 
         for connection in self.registry.connections() {

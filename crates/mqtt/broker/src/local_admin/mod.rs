@@ -13,7 +13,7 @@ use crate::{
     diagnostics::{closed_connections::ClosedConnections, packet_traces::PacketTraces, refusals::RefusalLog},
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
-    local_admin::live_subscription::LiveSubscriptions,
+    local_admin::{credentials::CredentialChecks, live_subscription::LiveSubscriptions},
     metrics::Metrics,
     peers::{
         PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, call_peer,
@@ -43,8 +43,7 @@ pub struct LocalAdmin {
     pub refreshes: LoginRefreshes,
     pub live_subscriptions: LiveSubscriptions,
     admission: Arc<dyn Admission>,
-    access: Arc<AccessEnforcer>,
-    identities: Option<Arc<dyn DeviceIdentities>>,
+    credentials: CredentialChecks,
     metrics: Arc<Metrics>,
     peer_client: PeerClient,
     registry: Arc<Registry>,
@@ -87,8 +86,12 @@ impl LocalAdmin {
             refreshes,
             live_subscriptions: LiveSubscriptions::new(resources, retained),
             admission: resources.admission.clone(),
-            access,
-            identities,
+            credentials: CredentialChecks {
+                admission: resources.admission.clone(),
+                registry: resources.registry.clone(),
+                access,
+                identities,
+            },
             metrics: resources.metrics.clone(),
             peer_client: resources.peer_client.clone(),
             registry: resources.registry.clone(),
@@ -168,9 +171,9 @@ impl LocalAdmin {
             PeerRequest::PolicyImpact(proposed) => self.local_impact(&proposed).await,
             PeerRequest::RevocationImpact(list) => self.local_revocation_impact(&list).await,
             PeerRequest::GetOverlapUsage { username, after, limit } => {
-                self.local_overlap_usage(&username, &after, limit).await
+                self.credentials.overlap_usage(&username, &after, limit).await
             }
-            PeerRequest::CheckDeviceKeys(client_ids) => self.check_device_keys(client_ids).await,
+            PeerRequest::CheckDeviceKeys(client_ids) => self.credentials.check_device_keys(client_ids).await,
             PeerRequest::PollPacketTrace { id, filter } => {
                 self.packet_traces.poll(id, &filter).map_or(PeerReply::Unavailable, PeerReply::PacketTrace)
             }

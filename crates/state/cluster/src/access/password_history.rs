@@ -3,7 +3,7 @@
 //! A login remembers the number of its password. The hash would not do, because an upgrade changes the hash of the same
 //! password, and a stored digest of an imported hash would be as easy to crack as that hash.
 
-use crate::{EndTime, PasswordHash, PasswordVerifier, RestoredItem, Role, ScramKeys, User, access::tags, foreign_hash};
+use crate::{PasswordHash, PasswordVerifier, Role, ScramKeys, User, access::tags, foreign_hash};
 use rollcall_types::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,13 +27,6 @@ pub struct PreviousPassword {
     pub scram_keys: Option<ScramKeys>,
     pub verifier: Option<PasswordVerifier>,
     pub ends_at: WallTime,
-}
-
-impl PreviousPassword {
-    #[must_use]
-    pub fn end(&self) -> EndTime {
-        EndTime { at: self.ends_at, tag: tags::of_overlap(self.ends_at) }
-    }
 }
 
 /// Has entries only for the users whose password was replaced. This type is stored.
@@ -61,15 +54,6 @@ impl PasswordHistory {
     pub(crate) fn insert_restored(&mut self, username: String, number: u32, previous: Option<PreviousPassword>) {
         self.previous.extend(previous.map(|previous| (username.clone(), previous)));
         self.numbers.insert(username, number);
-    }
-
-    pub(crate) fn into_restore_items(self) -> impl Iterator<Item = RestoredItem> {
-        let PasswordHistory { numbers, mut previous } = self;
-
-        numbers.into_iter().map(move |(username, number)| {
-            let previous = previous.remove(&username);
-            RestoredItem::PasswordHistory { username, number, previous }
-        })
     }
 }
 

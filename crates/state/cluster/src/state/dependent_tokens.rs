@@ -6,85 +6,71 @@ use crate::{AccessState, ApiToken, ClusterState, ManagedChange, Role, User, User
 use rollcall_types::{WallTime, formats};
 use std::collections::BTreeSet;
 
-impl ClusterState {
-    /// Returns the tokens that end if the caller with the name `by` makes this change.
-    #[must_use]
-    pub fn tokens_revoked_by(&self, change: &ManagedChange, by: &str) -> Vec<&ApiToken> {
-        // A token that deletes its creator is being rotated.
-        let spared = matches!(change, ManagedChange::DeleteToken { .. }).then_some(by);
-
-        self.descendants(self.revoked_creators(change, by), spared)
+/// Returns the tokens that the creators have made, directly or through other tokens.
+pub(super) fn descendants<'a>(
+    state: &'a ClusterState,
+    mut creators: BTreeSet<String>,
+    spared: Option<&str>,
+) -> Vec<&'a ApiToken> {
+    if creators.is_empty() || state.format_version_in_use() < formats::DEPENDENT_TOKENS {
+        return Vec::new();
     }
 
-    /// Returns the tokens that these callers have created, directly or through other tokens.
-    #[must_use]
-    pub fn tokens_created_by(&self, creators: BTreeSet<String>) -> Vec<&ApiToken> {
-        self.descendants(creators, None)
+    let mut candidates: Vec<&ApiToken> = state.access.tokens.values().collect();
+    candidates.retain(|token| token.sign_in.is_none() && spared != Some(&token.account_name()));
+
+    let mut found = Vec::new();
+    while !creators.is_empty() {
+        let children: Vec<_> = candidates.extract_if(.., |token| creators.contains(&token.created_by)).collect();
+        creators = children.iter().map(|token| token.account_name()).collect();
+        found.extend(children);
     }
 
-    fn descendants(&self, mut creators: BTreeSet<String>, spared: Option<&str>) -> Vec<&ApiToken> {
-        if creators.is_empty() || self.format_version_in_use() < formats::DEPENDENT_TOKENS {
-            return Vec::new();
+    found
+}
+
+/// Returns the names of the callers whose credential the change removes, replaces or demotes.
+pub(super) fn revoked_creators(state: &ClusterState, change: &ManagedChange, by: &str) -> BTreeSet<String> {
+    let if_weakened = |name: &str, role: Option<Role>, hash: Option<&str>| {
+        let user = state.users.get(name)?;
+        let is_demoted = role.is_some_and(|role| role < user.role);
+        let is_replaced = hash.is_some_and(|hash| hash != user.password_hash);
+        (is_demoted || is_replaced).then(|| name.to_owned())
+    };
+    let if_put = |user: &User| if_weakened(&user.username, Some(user.role), Some(&user.password_hash));
+    let if_present = |name: &String| state.users.contains_key(name).then(|| name.clone());
+
+    match change {
+        ManagedChange::PutUser(user) => BTreeSet::from_iter(if_put(user)),
+        ManagedChange::SetUserRole { username, role } => BTreeSet::from_iter(if_weakened(username, Some(*role), None)),
+        ManagedChange::SetUserPassword { username, password_hash } => {
+            BTreeSet::from_iter(if_weakened(username, None, Some(&password_hash.0)))
         }
-
-        let mut candidates: Vec<&ApiToken> = self.access.tokens.values().collect();
-        candidates.retain(|token| token.sign_in.is_none() && spared != Some(&token.account_name()));
-
-        let mut found = Vec::new();
-        while !creators.is_empty() {
-            let children: Vec<_> = candidates.extract_if(.., |token| creators.contains(&token.created_by)).collect();
-            creators = children.iter().map(|token| token.account_name()).collect();
-            found.extend(children);
+        // Whoever keeps a password valid does not consider it leaked.
+        ManagedChange::RotatePassword(rotation) => {
+            BTreeSet::from_iter(if_weakened(&rotation.username, rotation.role, None))
         }
-
-        found
-    }
-
-    /// Returns the names of the callers whose credential the change removes, replaces or demotes.
-    fn revoked_creators(&self, change: &ManagedChange, by: &str) -> BTreeSet<String> {
-        let if_weakened = |name: &str, role: Option<Role>, hash: Option<&str>| {
-            let user = self.users.get(name)?;
-            let is_demoted = role.is_some_and(|role| role < user.role);
-            let is_replaced = hash.is_some_and(|hash| hash != user.password_hash);
-            (is_demoted || is_replaced).then(|| name.to_owned())
-        };
-        let if_put = |user: &User| if_weakened(&user.username, Some(user.role), Some(&user.password_hash));
-        let if_present = |name: &String| self.users.contains_key(name).then(|| name.clone());
-
-        match change {
-            ManagedChange::PutUser(user) => BTreeSet::from_iter(if_put(user)),
-            ManagedChange::SetUserRole { username, role } => {
-                BTreeSet::from_iter(if_weakened(username, Some(*role), None))
-            }
-            ManagedChange::SetUserPassword { username, password_hash } => {
-                BTreeSet::from_iter(if_weakened(username, None, Some(&password_hash.0)))
-            }
-            // Whoever keeps a password valid does not consider it leaked.
-            ManagedChange::RotatePassword(rotation) => {
-                BTreeSet::from_iter(if_weakened(&rotation.username, rotation.role, None))
-            }
-            ManagedChange::DeleteUser { username } => BTreeSet::from_iter(if_present(username)),
-            ManagedChange::DeleteUsers(names) => names.iter().filter_map(if_present).collect(),
-            ManagedChange::ChangeUsers(batch) => {
-                let names = batch.0.iter().filter_map(|(_, change)| match change {
-                    UserChange::Put(user, _) => if_put(user),
-                    UserChange::Delete(name) => if_present(name),
-                });
-                names.collect()
-            }
-            ManagedChange::ImportUsers(import) => {
-                let replaced = import.users.iter().filter(|user| {
-                    let plan = self.plan_user_import(&user.username, Some(&user.password_hash.0), import.replace);
-                    plan == UserImportResult::Replaced
-                });
-                replaced.map(|user| user.username.clone()).collect()
-            }
-            // A caller that signs out, or deletes its own token after creating the next one, reports no leak.
-            ManagedChange::DeleteToken { id } => {
-                BTreeSet::from_iter(self.access.tokens.get(id).map(ApiToken::account_name).filter(|name| name != by))
-            }
-            _ => BTreeSet::new(),
+        ManagedChange::DeleteUser { username } => BTreeSet::from_iter(if_present(username)),
+        ManagedChange::DeleteUsers(names) => names.iter().filter_map(if_present).collect(),
+        ManagedChange::ChangeUsers(batch) => {
+            let names = batch.0.iter().filter_map(|(_, change)| match change {
+                UserChange::Put(user, _) => if_put(user),
+                UserChange::Delete(name) => if_present(name),
+            });
+            names.collect()
         }
+        ManagedChange::ImportUsers(import) => {
+            let replaced = import.users.iter().filter(|user| {
+                let plan = state.plan_user_import(&user.username, Some(&user.password_hash.0), import.replace);
+                plan == UserImportResult::Replaced
+            });
+            replaced.map(|user| user.username.clone()).collect()
+        }
+        // A caller that signs out, or deletes its own token after creating the next one, reports no leak.
+        ManagedChange::DeleteToken { id } => {
+            BTreeSet::from_iter(state.access.tokens.get(id).map(ApiToken::account_name).filter(|name| name != by))
+        }
+        _ => BTreeSet::new(),
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     PolicyImport, PolicyImportPlan, PolicyImportResult, ResourceBatch, ResourceChange, ResourceKey, Role, User,
     UserCredentials, UserImport, UserImportResult,
     access::managed::truncate_note,
-    state::{ChangeResult, limit_reached, policies},
+    state::{ChangeResult, dependent_tokens, limit_reached, policies},
 };
 use rollcall_types::formats;
 use std::collections::BTreeSet;
@@ -48,6 +48,21 @@ impl ClusterState {
         }
 
         Ok(outcome)
+    }
+
+    /// Returns the tokens that end if the caller with the name `by` makes this change.
+    #[must_use]
+    pub fn tokens_revoked_by(&self, change: &ManagedChange, by: &str) -> Vec<&ApiToken> {
+        // A token that deletes its creator is being rotated.
+        let spared = matches!(change, ManagedChange::DeleteToken { .. }).then_some(by);
+
+        dependent_tokens::descendants(self, dependent_tokens::revoked_creators(self, change, by), spared)
+    }
+
+    /// Returns the tokens that these callers have created, directly or through other tokens.
+    #[must_use]
+    pub fn tokens_created_by(&self, creators: BTreeSet<String>) -> Vec<&ApiToken> {
+        dependent_tokens::descendants(self, creators, None)
     }
 
     /// Returns the version hash (like an ETag) of the object that the change affects, if the object exists.
