@@ -1,8 +1,8 @@
 //! The context of one management call: the node's services, and the caller on whose behalf changes are submitted.
 
 use crate::{
-    access::widening,
     caller::{Caller, refusal_problem},
+    check::widening,
     payloads::PayloadAccess,
     review::Review,
 };
@@ -95,7 +95,7 @@ impl Call<'_> {
         change: ManagedChange,
     ) -> Result<ClusterOutcome, Problem> {
         self.review.prepare(&change, self.caller.name()).await;
-        widening::ensure_confirmed(self, &change)?;
+        self.read_state(|state| widening::ensure_confirmed(state, &change, self.query.as_deref()))??;
 
         match self.review.commit(self.change_request(only_if, change)).await.map_err(|_| Problem::NO_QUORUM)? {
             ClusterOutcome::Refused(refusal) => Err(refusal_problem(&refusal)),

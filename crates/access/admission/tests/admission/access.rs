@@ -115,7 +115,7 @@ fn a_decision_reports_its_source() {
 
     let publish = |account: &Account, topic| explained(&gate, account, &PermissionRequest::publish("c", topic, HERE));
     assert_eq!(publish(&own, "no/c"), (false, "own_rules", Some("acl[0]".to_owned())));
-    assert_eq!(publish(&own, "t"), (false, "default_effect", None), "no more than the token says");
+    assert_eq!(publish(&own, "t"), (false, "confinement", None), "no more than the token says");
 
     let plain = Account::new("u", Role::Client);
     assert_eq!(publish(&plain, "t"), (true, "default_policy", Some("default_policy".to_owned())));

@@ -32,8 +32,11 @@ fn without_policies_users_may_connect_and_use_all_but_reserved_topics() {
             assert_eq!(admission.may_connect(&account, client_id, HERE), ConnectPermission::Allowed);
         }
 
-        assert!(admission.is_action_allowed(&account, &PermissionRequest::publish("dev1", "home/1", HERE)));
-        assert!(admission.is_action_allowed(&account, &PermissionRequest::subscribe("dev1", "home/#", HERE)));
+        for request in
+            [PermissionRequest::publish("dev1", "home/1", HERE), PermissionRequest::subscribe("dev1", "home/#", HERE)]
+        {
+            assert_eq!(admission.is_action_allowed(&account, &request), role != Role::Viewer, "{role:?}");
+        }
 
         for topic in ["$events/client_connected", "$SYS/x"] {
             assert!(!admission.is_action_allowed(&account, &PermissionRequest::publish("dev1", topic, HERE)));

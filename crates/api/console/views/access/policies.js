@@ -59,7 +59,7 @@ async function edit(existing) {
     : { value: { effect: "allow", actions: [], resources: [], qos: [0, 1, 2], retain: 3 }, headers: CREATE_ONLY };
   /** @type {number | undefined} */
   let place;
-  let query = "";
+  let confirmed = confirmation({});
   showForm({
     title: existing ? `Edit policy ${existing}` : "Create policy",
     intro: "The change also applies to connected clients.",
@@ -73,7 +73,7 @@ async function edit(existing) {
     async review(values) {
       const set = [toPolicy(values)];
       const preview = await dryRun({ set });
-      query = confirmation(preview);
+      confirmed = confirmation(preview);
       const shadowing = existing
         ? undefined
         : preview.unreachable.find(({ name }) => name === values.name)?.shadowed_by[0];
@@ -86,7 +86,7 @@ async function edit(existing) {
       );
     },
     async submit(values) {
-      await request(`policies/${segment(values.name)}${query}`, { method: "PUT", headers, body: toPolicy(values) });
+      await request(`policies/${segment(values.name)}?${confirmed}`, { method: "PUT", headers, body: toPolicy(values) });
       // Until this move the policy is unreachable, so clients see only one change.
       if (place !== undefined) await putPlace(values.name, place);
       return `Saved policy ${values.name}.`;
@@ -109,8 +109,7 @@ async function move(name, place) {
 async function remove(name) {
   const preview = await dryRun({ delete: name });
   const intro = previewSummary(preview, name);
-  const path = `policies/${segment(name)}${confirmation(preview)}`;
-  const submit = () => request(path, { method: "DELETE" }).then(() => `Deleted policy ${name}.`);
+  const submit = () => request(`policies/${segment(name)}?${confirmation(preview)}`, { method: "DELETE" }).then(() => `Deleted policy ${name}.`);
   showForm({ title: `Delete policy ${name}?`, intro, label: "Delete", danger: true, submit });
 }
 

@@ -1,6 +1,6 @@
 // The dry run that is shown before a policy is saved, moved or deleted.
 
-import { request } from "../../api/http.js";
+import { query, request } from "../../api/http.js";
 import { findingNotices } from "../../ui/findings.js";
 import { number } from "../../ui/format.js";
 import { code, facts, Notice } from "../../ui/parts.js";
@@ -11,10 +11,10 @@ export const dryRun = (change) => request("policy-changes", { method: "POST", bo
 
 /**
  * Returns the query with which a request confirms what its preview has shown.
- * @param {Api.PolicyChangeResult} preview
+ * @param {Pick<Api.PolicyChangeResult, "findings">} preview
  */
 export const confirmation = ({ findings = [] }) =>
-  findings.some(({ code }) => code === "confinement_lifted") ? "?widen=true" : "";
+  query({ widen: findings.some(({ code }) => code === "confinement_lifted") ? "true" : "" });
 
 /**
  * @param {Api.PolicyChangeResult} preview

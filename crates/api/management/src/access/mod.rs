@@ -20,4 +20,3 @@ pub(crate) mod user_deletion;
 pub(crate) mod user_import;
 pub(crate) mod user_list;
 pub(crate) mod users;
-pub(crate) mod widening;

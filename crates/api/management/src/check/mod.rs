@@ -21,6 +21,7 @@ mod revocations;
 mod revoked_tokens;
 pub(crate) mod unstable_ids;
 mod webhooks;
+pub(crate) mod widening;
 
 pub(crate) use change_set::ChangeSet;
 pub(crate) use webhooks::of_resync;

@@ -124,7 +124,8 @@ fn no_device_that_was_allowed_loses_a_message_in_a_rolling_upgrade() {
     std::thread::scope(|scope| {
         let _stop = StopsThreads::by(|| is_over.store(true, SeqCst));
         let spawn = |(group, rounds)| {
-            let (nodes, is_over) = (&nodes, &is_over);
+            let nodes = &nodes;
+            let is_over = &is_over;
             scope.spawn(move || run_devices(nodes, group, devices / THREADS, rounds, is_over))
         };
         let threads: Vec<_> = rounds.iter().enumerate().map(spawn).collect();

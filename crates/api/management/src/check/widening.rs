@@ -2,9 +2,9 @@
 //!
 //! Such a change looks like a revocation, but opens every topic.
 
-use crate::{call::Call, check::ChangeSet};
+use super::ChangeSet;
 use actix_http::StatusCode;
-use rollcall_cluster::ManagedChange;
+use rollcall_cluster::{ClusterState, ManagedChange};
 use rollcall_http_gateway::error_response::Problem;
 
 const CONFIRMATION: &str = "widen=true";
@@ -16,11 +16,15 @@ const WIDENS_ACCESS: Problem = Problem::new(
      them every topic, add --widen (in the API, ?widen=true)",
 );
 
-pub(crate) fn ensure_confirmed(call: &Call<'_>, change: &ManagedChange) -> Result<(), Problem> {
-    if call.query.as_deref().is_some_and(|query| query.split('&').any(|pair| pair == CONFIRMATION)) {
+pub(crate) fn ensure_confirmed(
+    state: &ClusterState,
+    change: &ManagedChange,
+    query: Option<&str>,
+) -> Result<(), Problem> {
+    if query.is_some_and(|query| query.split('&').any(|pair| pair == CONFIRMATION)) {
         return Ok(());
     }
 
-    let changes = call.read_state(|state| ChangeSet::of(state, change))?;
+    let changes = ChangeSet::of(state, change);
     if changes.is_some_and(|changes| !changes.lifted_confinements().is_empty()) { Err(WIDENS_ACCESS) } else { Ok(()) }
 }
