@@ -86,7 +86,7 @@ async function edit(existing) {
       );
     },
     async submit(values) {
-      await request(`policies/${segment(values.name)}?${confirmed}`, { method: "PUT", headers, body: toPolicy(values) });
+      await request(`policies/${segment(values.name)}${confirmed}`, { method: "PUT", headers, body: toPolicy(values) });
       // Until this move the policy is unreachable, so clients see only one change.
       if (place !== undefined) await putPlace(values.name, place);
       return `Saved policy ${values.name}.`;
@@ -109,7 +109,10 @@ async function move(name, place) {
 async function remove(name) {
   const preview = await dryRun({ delete: name });
   const intro = previewSummary(preview, name);
-  const submit = () => request(`policies/${segment(name)}?${confirmation(preview)}`, { method: "DELETE" }).then(() => `Deleted policy ${name}.`);
+  const submit = () =>
+    request(`policies/${segment(name)}${confirmation(preview)}`, { method: "DELETE" }).then(() =>
+      `Deleted policy ${name}.`
+    );
   showForm({ title: `Delete policy ${name}?`, intro, label: "Delete", danger: true, submit });
 }
 
