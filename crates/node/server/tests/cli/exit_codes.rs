@@ -177,6 +177,7 @@ const IN_VAIN: &[&str] = &[
     "users list --url http://NOBODY",
     "users set a --new-password b --url http://NOBODY",
     "users show a --url http://NOBODY",
+    "users end-overlap a --url http://NOBODY",
     "users remove a --url http://NOBODY",
     "users password a --url http://NOBODY",
     "policies list --url http://NOBODY",
