@@ -167,7 +167,12 @@ fn a_change_gets_the_same_findings_on_every_path() {
     let _car = subscribed(cluster, 2, &user_connect(Version::V5, "car-1"), "cmd", 1);
 
     a_policy_change(cluster, "allow", &[], &["allows_all_topics"]);
-    a_policy_change(cluster, "deny", &["cmd", "$share/g/old"], &["suspended: 1", "deny_narrowed", "share_prefix"]);
+    a_policy_change(
+        cluster,
+        "deny",
+        &["cmd", "$share/g/old"],
+        &["suspended: 1", "deny_narrowed", "share_prefix", "car-1"],
+    );
     a_deleted_user(cluster);
     a_deleted_sink(cluster);
     a_fleet_with_a_typo(cluster);
