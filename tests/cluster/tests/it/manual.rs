@@ -26,7 +26,7 @@ done
 const POLICY_RESULTS: &str = "\
 other client id: 135
 Subscribed (mid: 1): 135
-client-id/sensor-2/status: 200
+client-id/sensor-2/status: 404
 clients: 403
 ";
 

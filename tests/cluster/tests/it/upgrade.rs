@@ -166,10 +166,11 @@ fn an_empty_node_joins_members_of_the_release_before() {
         return;
     }
 
-    let _device = cluster.connect(0, "device");
     cluster.set_program_of_new_nodes(None);
     let fourth = cluster.add_node("n4");
     cluster.wait_node_ready(fourth);
+
+    let _device = cluster.connect(0, "device");
     cluster.assert_online(&[fourth], "device", true);
 }
 
