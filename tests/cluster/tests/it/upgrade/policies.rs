@@ -1,6 +1,6 @@
 //! A fleet whose policies confined nobody keeps every message through a rolling upgrade.
 
-use super::load::{PATIENCE, acknowledged, attempt};
+use super::load::{PATIENCE, attempt};
 use super::{STOPPED_WITHIN, refused};
 use crate::access::confinement::use_default_policy;
 use crate::common::{account_connect, json_of, size};
@@ -50,7 +50,18 @@ impl<'a> Client<'a> {
 
     fn send(&mut self, topic: &str, payload: &str) {
         self.retry("a message is acknowledged", |connection| {
-            if acknowledged(connection, topic, payload, 1) { Ok(()) } else { Err(format!("no PUBACK for {topic}")) }
+            connection.send_publish(topic, payload.as_bytes(), 1, 1)?;
+            loop {
+                let Arrival::Packet(packet) = connection.next(PATIENCE) else {
+                    return Err(format!("no PUBACK: {topic}"));
+                };
+                if packet.acknowledgement().is_some() {
+                    return Ok(());
+                }
+
+                // A reconnect repeats the last command if its PUBACK was lost.
+                connection.answer(&packet)?;
+            }
         });
     }
 
