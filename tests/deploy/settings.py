@@ -54,7 +54,7 @@ def settings_are_understood(program):
                     environment[key] = value.replace("/etc/rollcall", folder)
                     file = Path(environment[key])
                     file.parent.mkdir(parents=True, exist_ok=True)
-                    file.write_text("a-secret-that-is-long-enough-for-hmac")
+                    file.write_text(f"a-secret-that-is-long-enough-for-hmac-{file.name}")
             ran = subprocess.run(
                 [program, "config", "show"], env=environment, capture_output=True, text=True, check=False
             )
