@@ -42,22 +42,26 @@ def check(program: Path) -> None:
     serves(program, {key: most for key, (_, most) in ranges.items()})
 
 
+def show_settings(program, environment):
+    """Runs `config show`, with a different secret in each file that the environment names."""
+    with tempfile.TemporaryDirectory() as folder:
+        files = {key: Path(folder, value.lstrip("/")) for key, value in environment.items() if key.endswith("_FILE")}
+        for file in files.values():
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_text(f"a-secret-that-is-long-enough-for-hmac-{file.name}")
+
+        return subprocess.run(
+            [program, "config", "show"], env=environment | files, capture_output=True, text=True, check=False
+        )
+
+
 def settings_are_understood(program):
     """What the chart sets for any of its values, the program takes: it prints the settings, or says what is wrong."""
     for name, values in value_sets().items():
         rendered = Rendered(values)
         fields = {"metadata.name": "presence-0", "metadata.labels['topology.kubernetes.io/zone']": "z1"}
         environment = variables(rendered.node(), fields)
-        with tempfile.TemporaryDirectory() as folder:
-            for key, value in environment.items():
-                if key.endswith("_FILE"):
-                    environment[key] = value.replace("/etc/rollcall", folder)
-                    file = Path(environment[key])
-                    file.parent.mkdir(parents=True, exist_ok=True)
-                    file.write_text(f"a-secret-that-is-long-enough-for-hmac-{file.name}")
-            ran = subprocess.run(
-                [program, "config", "show"], env=environment, capture_output=True, text=True, check=False
-            )
+        ran = show_settings(program, environment)
         assert ran.returncode == 0, f"values {name}: {ran.stderr}"
         unknown = [key for key in environment if "__" in key and key not in ran.stdout]
         assert not unknown, f"values {name}: nothing is set by {unknown}: {ran.stdout}"
@@ -69,9 +73,7 @@ def compose_settings_are_understood(program):
         if service["image"] != composing.IMAGE:
             continue
         environment = {key: value for key, value in service["environment"].items() if value is not None}
-        ran = subprocess.run(
-            [program, "config", "show"], env=environment, capture_output=True, text=True, check=False
-        )
+        ran = show_settings(program, environment)
         assert ran.returncode == 0, f"service {name}: {ran.stderr}"
         unknown = [key for key in environment if "__" in key and key not in ran.stdout]
         assert not unknown, f"service {name}: nothing is set by {unknown}: {ran.stdout}"
