@@ -46,7 +46,7 @@ pub(super) fn revoked_creators(state: &ClusterState, change: &ManagedChange, by:
         ManagedChange::SetUserPassword { username, password_hash } => {
             BTreeSet::from_iter(if_weakened(username, None, Some(&password_hash.0)))
         }
-        // Whoever keeps a password valid does not consider it leaked.
+        // An overlap marks a routine rotation, not a leak.
         ManagedChange::RotatePassword(rotation) => {
             BTreeSet::from_iter(if_weakened(&rotation.username, rotation.role, None))
         }
