@@ -56,7 +56,7 @@ pub enum AlarmKind {
     DiskAlmostFull,
     CertificateExpiring,
     LoginsFailing,
-    /// The node's settings would bootstrap a second cluster after the loss of its disk.
+    /// The node refuses a join, because its settings could then bootstrap a second cluster.
     SecondClusterRisk,
     MessagesLost,
     RetainedFilling,

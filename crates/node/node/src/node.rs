@@ -461,6 +461,8 @@ impl Startup {
             founded = bootstrap::bootstrap_cluster(&self.config, founding, &member.replication) => founded?,
             error = older_members::watch(&self.mesh, &founding.cluster_id, groups, &rejoin_client.addresses) => return Err(error),
         }
+
+        stop.run_until_cancelled(parts.seed_check.check_start()).await.ok_or(StartError::Stopped)??;
         self.open_api(parts);
 
         let reset_key =

@@ -65,6 +65,9 @@ pub enum StartError {
          rolled back or lost writes. Restore a backup into a new cluster, or accept the loss and empty this node's data_dir"
     )]
     Diverged(rollcall_types::GroupId),
+    /// With an empty disk, this member's settings would bootstrap another cluster.
+    #[error("{0}")]
+    UnsafeSeeds(String),
     /// This node bootstrapped its own cluster, but it is also a member of another cluster with the same name.
     #[error(
         "this node has bootstrapped a cluster of its own, but cluster {cluster_id}, which has the same name, \

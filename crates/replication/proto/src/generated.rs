@@ -564,8 +564,6 @@ pub enum Kind {
     Egress = 98,
     /// Tests the connection of a sink or source from the receiver. Encoding: JSON.
     ConnectionTest = 99,
-    /// Returns why the receiver's seeds forbid one more member, if they do. Encoding: JSON.
-    SeedCheck = 110,
 }
 impl Kind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -620,7 +618,6 @@ impl Kind {
             Self::LoginVerifiers => "KIND_LOGIN_VERIFIERS",
             Self::Egress => "KIND_EGRESS",
             Self::ConnectionTest => "KIND_CONNECTION_TEST",
-            Self::SeedCheck => "KIND_SEED_CHECK",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -672,7 +669,6 @@ impl Kind {
             "KIND_LOGIN_VERIFIERS" => Some(Self::LoginVerifiers),
             "KIND_EGRESS" => Some(Self::Egress),
             "KIND_CONNECTION_TEST" => Some(Self::ConnectionTest),
-            "KIND_SEED_CHECK" => Some(Self::SeedCheck),
             _ => None,
         }
     }

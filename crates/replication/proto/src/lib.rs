@@ -97,7 +97,6 @@ mod tests {
             (94, Kind::LoginVerifiers),
             (98, Kind::Egress),
             (99, Kind::ConnectionTest),
-            (110, Kind::SeedCheck),
         ];
 
         for (number, kind) in known {

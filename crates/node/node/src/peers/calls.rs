@@ -34,7 +34,6 @@ impl PeerHandler for PeerCallDispatcher {
             spool_space,
             integration,
             admission,
-            seed_check,
             ..
         } = self.components()?;
 
@@ -51,7 +50,6 @@ impl PeerHandler for PeerCallDispatcher {
             Some(Kind::RuleCounts) => integration.encode_rule_counts().map(Bytes::from),
             Some(Kind::Egress) => handle_egress_request(integration, call.from, &call.payload).await.map(Bytes::from),
             Some(Kind::ConnectionTest) => handle_test_request(integration, &call.payload).await.map(Bytes::from),
-            Some(Kind::SeedCheck) => seed_check.handle_peer_request(&call.payload).await,
             Some(Kind::SpoolSpace) => spool_space.handle_peer_request(),
             Some(Kind::LoginVerifiers) => Ok(admission.verifiers().external().respond(&call.payload).into()),
             _ => member.handle(call).await,

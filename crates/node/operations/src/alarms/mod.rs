@@ -175,7 +175,6 @@ impl AlarmMonitor {
             self.tolerance.run(&self.member, &self.peers),
             self.watch_files(),
             self.crashes.track_clients(|| self.member.broker.sessions.online_count()),
-            self.seeds.run(),
             self.watch_integration(),
             self.watch_queues()
         );

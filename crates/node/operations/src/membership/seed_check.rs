@@ -1,11 +1,9 @@
-//! Finds members whose settings would bootstrap a second cluster after the loss of their disks.
+//! Keeps a cluster free of members whose settings would bootstrap a second cluster after the loss of their disks.
 //!
-//! A cluster does not grow while it has such a member. The alarm `second_cluster_risk` reports that refusal, and also
-//! settings that have become unsafe in a cluster of an unchanged size.
+//! Such a member does not start, and a cluster does not grow if that would make one. The alarm `second_cluster_risk`
+//! reports a refused join.
 
-use crate::{membership::formation::query_seeds, peers::Peers};
-use bytes::Bytes;
-use futures_util::future::{join, join_all};
+use crate::{errors::StartError, membership::formation::query_seeds};
 use parking_lot::Mutex;
 use rollcall_cluster::{
     ClusterState, Hello,
@@ -14,27 +12,13 @@ use rollcall_cluster::{
 use rollcall_config::ClusterConfig;
 use rollcall_contracts::{Alarm, AlarmKind};
 use rollcall_mesh::Mesh;
-use rollcall_proto::Kind;
 use rollcall_raft::Replication;
-use rollcall_types::{Incarnation, NodeId, NodeName};
-use serde::{Deserialize, Serialize};
+use rollcall_types::NodeName;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// The minimum delay before the check is repeated because a seed did not respond.
-const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// How long a refused join is reported. The new node retries more often.
 const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5);
-
-/// Queries whether a member's settings stay safe with one more member. The response is the refusal, or `null`.
-#[derive(Serialize, Deserialize)]
-struct GrowthRequest {
-    name: String,
-    /// The mesh addresses of all members, ending with the new one.
-    members: Vec<String>,
-    /// `cluster.expect_nodes` of the new member.
-    expect_nodes: u16,
-}
 
 pub struct SeedCheck {
     mesh: Arc<Mesh>,
@@ -42,7 +26,6 @@ pub struct SeedCheck {
     seeds: Vec<String>,
     has_shared_seeds: bool,
     hello: Hello,
-    risk: Mutex<Option<String>>,
     refusal: Mutex<Option<(String, Instant)>>,
 }
 
@@ -54,114 +37,76 @@ impl SeedCheck {
             seeds: config.seeds.clone(),
             has_shared_seeds: config.shared_seeds,
             hello,
-            risk: Mutex::default(),
             refusal: Mutex::default(),
         }
     }
 
     pub(crate) fn alarm(&self) -> Option<Alarm> {
-        let refusal = self.refusal.lock().clone().filter(|(_, at)| at.elapsed() < REFUSAL_AGE_MAX);
-        let message = refusal.map(|(message, _)| message).or_else(|| self.risk.lock().clone())?;
+        let (message, _) = self.refusal.lock().clone().filter(|(_, at)| at.elapsed() < REFUSAL_AGE_MAX)?;
         Some(Alarm::new(AlarmKind::SecondClusterRisk, message))
     }
 
-    /// Fails if the cluster must not grow by this node. A replacement always passes, and a member that does not respond
-    /// refuses nothing: a cluster that has lost a node must be able to get another.
-    pub(crate) async fn check_join(&self, newcomer: &Hello) -> Result<(), String> {
-        let groups = self.replication.groups();
-        let mut members = Vec::new();
-        let mut others: Vec<NodeId> = Vec::new();
-        for (id, member) in groups.cluster().replica().read().state.members().iter().filter(|(_, m)| !m.leaving) {
-            if member.name == newcomer.name {
-                return Ok(());
-            }
-
-            members.push(member.addresses.mesh.clone());
-            if *id != groups.me() && member.live_incarnation().is_some() {
-                others.push(*id);
-            }
+    /// Fails if this member must not serve with its settings. It may wait for a quorum, which serving needs too.
+    pub async fn check_start(&self) -> Result<(), StartError> {
+        // A StatefulSet is about to replace the settings, and a pod that exits would stall that rollout.
+        if self.has_shared_seeds || usize::from(self.hello.expect_nodes) >= SAFE_BOOTSTRAP_NODES {
+            return Ok(());
         }
 
-        members.push(newcomer.addresses.mesh.clone());
-        let request = GrowthRequest { name: newcomer.name.0.clone(), members, expect_nodes: newcomer.expect_nodes };
-        let encoded = serde_json::to_vec(&request).map_err(|e| e.to_string())?;
+        // The local replica may have missed joins and leaves.
+        self.replication.catch_up_cluster_state().await;
 
-        let peers = Peers(Arc::clone(&self.replication));
-        let calls = others.into_iter().map(|node| peers.call(node, Kind::SeedCheck, encoded.clone()));
-        let (own, replies) = join(self.refuse_growth(&request), join_all(calls)).await;
-
-        let decode = |reply: Bytes| serde_json::from_slice::<Option<String>>(&reply).ok().flatten();
-        match own.or_else(|| replies.into_iter().flatten().find_map(decode)) {
-            Some(refusal) => Err(refusal),
+        let members = staying_members(&self.replication.groups().cluster().replica().read().state);
+        match self.find_risk(&self.hello, &members).await {
+            Some(risk) => Err(StartError::UnsafeSeeds(risk)),
             None => Ok(()),
         }
     }
 
-    pub async fn handle_peer_request(&self, request: &[u8]) -> Result<Bytes, String> {
-        let request = serde_json::from_slice(request).map_err(|e| e.to_string())?;
-        let refusal = self.refuse_growth(&request).await;
-        serde_json::to_vec(&refusal).map(Bytes::from).map_err(|e| e.to_string())
-    }
+    /// Fails if the cluster must not grow by this node. A replacement always passes, so that a cluster that has lost a
+    /// node can get another.
+    ///
+    /// Every member has passed [`Self::check_start`]. Only the members of a cluster of one or two can become unsafe by
+    /// growth, and they do so together, so no other member needs to be queried.
+    pub(crate) async fn check_join(&self, newcomer: &Hello) -> Result<(), String> {
+        let mut members = {
+            let applied = self.replication.groups().cluster().replica().read();
+            if applied.state.members().values().any(|member| !member.leaving && member.name == newcomer.name) {
+                return Ok(());
+            }
 
-    async fn refuse_growth(&self, request: &GrowthRequest) -> Option<String> {
+            staying_members(&applied.state)
+        };
+        members.push(newcomer.addresses.mesh.clone());
+
         // A StatefulSet gives this node the new node's settings, but only after that node is ready.
         let mut next = self.hello.clone();
         if self.has_shared_seeds {
-            next.expect_nodes = next.expect_nodes.max(request.expect_nodes);
+            next.expect_nodes = next.expect_nodes.max(newcomer.expect_nodes);
         }
 
-        let (risk, _) = self.find_risk(&next, &request.members).await;
-        let refusal = format!("{} cannot join: {}", request.name, risk?);
+        let Some(risk) = self.find_risk(&next, &members).await else { return Ok(()) };
+        let refusal = format!("{} cannot join: {risk}", newcomer.name);
         *self.refusal.lock() = Some((refusal.clone(), Instant::now()));
-        Some(refusal)
+        Err(refusal)
     }
 
-    /// Checks again when a member joins, leaves or restarts, because settings change only with a restart.
-    pub(crate) async fn run(&self) {
-        if usize::from(self.hello.expect_nodes) >= SAFE_BOOTSTRAP_NODES {
-            return;
-        }
-
-        let groups = self.replication.groups();
-        let mut changes = groups.cluster().replica().watch();
-        changes.mark_changed();
-
-        let mut checked = Vec::new();
-        let mut retry_at = None;
-        while changes.changed().await.is_ok() {
-            let members = staying_members(&groups.cluster().replica().read().state);
-            if members == checked && retry_at.is_none_or(|at| Instant::now() < at) {
-                continue;
-            }
-
-            let addresses: Vec<String> = members.iter().map(|(address, _)| address.clone()).collect();
-            let (risk, is_conclusive) = self.find_risk(&self.hello, &addresses).await;
-            *self.risk.lock() = risk;
-
-            retry_at = (!is_conclusive).then(|| Instant::now() + RETRY_DELAY);
-            checked = members;
-        }
-    }
-
-    /// Describes the risk in a cluster of these members. Also returns false if a seed that did not respond may hide one.
-    async fn find_risk(&self, mine: &Hello, members: &[String]) -> (Option<String>, bool) {
+    /// Describes the risk in a cluster whose members have these mesh addresses.
+    async fn find_risk(&self, mine: &Hello, members: &[String]) -> Option<String> {
         if !has_few_bootstrap_nodes(mine, members.len()) {
-            return (None, true);
+            return None;
         }
 
         let (answers, _) = query_seeds(&self.seeds, &self.mesh).await;
-        let nodes = second_cluster_nodes(mine, &answers, members.len());
-
-        let has_responded = |seed: &String| answers.iter().any(|one| one.seed == *seed && one.hello.is_some());
-        let is_conclusive = nodes.is_some() || self.seeds.iter().all(has_responded);
-        (nodes.map(|nodes| describe(&nodes, members, self.has_shared_seeds)), is_conclusive)
+        let nodes = second_cluster_nodes(mine, &answers, members.len())?;
+        Some(describe(&nodes, members, self.has_shared_seeds))
     }
 }
 
-/// Returns the mesh address and the incarnation of each member that is not leaving, oldest member first.
-fn staying_members(state: &ClusterState) -> Vec<(String, Incarnation)> {
+/// Returns the mesh address of each member that is not leaving, oldest member first.
+fn staying_members(state: &ClusterState) -> Vec<String> {
     let staying = state.members().values().filter(|member| !member.leaving);
-    staying.map(|member| (member.addresses.mesh.clone(), member.incarnation)).collect()
+    staying.map(|member| member.addresses.mesh.clone()).collect()
 }
 
 fn describe(nodes: &[NodeName], members: &[String], is_chart: bool) -> String {

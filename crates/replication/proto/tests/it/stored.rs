@@ -80,7 +80,6 @@ fn kinds() -> Vec<Kind> {
             | Kind::LoginVerifiers
             | Kind::Egress
             | Kind::ConnectionTest
-            | Kind::SeedCheck
             | Kind::Rebalance
             | Kind::RuleCounts => {}
         }

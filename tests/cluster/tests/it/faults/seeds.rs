@@ -1,18 +1,11 @@
 //! Members that change their addresses, and members whose seeds name no other member.
 
 use crate::common::{call, cli, outcome};
-use rollcall_test_cluster::{Cluster, Options, config::ADMIN, deadline, ports};
+use rollcall_test_cluster::{Cluster, Options, config::ADMIN, ports};
 use serde_json::Value;
 use std::time::Duration;
 
-const ALARM_TIMEOUT: Duration = Duration::from_secs(30);
-
-fn wait_for_risk(cluster: &Cluster, is_expected: bool) {
-    deadline::until("the alarm follows the settings", ALARM_TIMEOUT, || {
-        let (code, alarms) = outcome(cli(cluster, (0, ADMIN), &["alarms"]).output());
-        if code == Some(0) && alarms.contains("second_cluster_risk") == is_expected { Ok(()) } else { Err(alarms) }
-    });
-}
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn members_find_each_other_through_one_seed_after_all_addresses_have_changed() {
@@ -64,7 +57,6 @@ fn assert_join_is_refused(cluster: &Cluster, name: &str, remedy: &str) {
 #[test]
 fn a_cluster_grows_only_once_its_first_node_cannot_bootstrap_another() {
     let mut cluster = Cluster::start(Options { nodes: 1, ..Options::beside_others() });
-    wait_for_risk(&cluster, false);
 
     cluster.add_node("n2");
     let seeds = mesh_addresses(&cluster);
@@ -94,31 +86,27 @@ fn a_cluster_grows_only_once_its_first_node_cannot_bootstrap_another() {
 }
 
 #[test]
-fn a_member_whose_seeds_have_become_unsafe_stops_growth_but_rejoins_when_it_is_dialled() {
+fn a_member_with_unsafe_seeds_exits_until_they_are_corrected() {
     // Alone, because the empty node waits only a fixed time for its cluster to connect.
     let mut cluster = Cluster::alone("depends on discovery timeouts");
     let seeds = mesh_addresses(&cluster);
     let _device = cluster.connect(0, "device");
 
-    cluster.nodes[2].kill();
-    std::fs::remove_dir_all(cluster.data_dir(2)).unwrap();
-    restart_with_seeds(&mut cluster, 2, &seeds[2..]);
-    cluster.wait_node_ready(2);
-    cluster.assert_online(&[2], "device", true);
-    wait_for_risk(&cluster, true);
+    for loses_disk in [false, true] {
+        cluster.nodes[2].kill();
+        if loses_disk {
+            std::fs::remove_dir_all(cluster.data_dir(2)).unwrap();
+        }
 
-    // The new node reaches only n1, which must query n3.
-    let fourth = cluster.add_node("n4");
-    restart_with_seeds(&mut cluster, fourth, &seeds[..1]);
-    deadline::until("the refusal is reported", ALARM_TIMEOUT, || match join(&cluster, "n4") {
-        (_, text) if text.contains("n4 cannot join") => Ok(()),
-        (_, text) => Err(text),
-    });
-    assert_join_is_refused(&cluster, "n4", "cluster.expect_nodes = 3 on n3,");
+        restart_with_seeds(&mut cluster, 2, &seeds[2..]);
+        let status = cluster.nodes[2].ended(EXIT_TIMEOUT);
+        let log = cluster.nodes[2].log_end();
+        assert!(status.code() == Some(1) && log.contains("cluster.expect_nodes = 3 on n3,"), "{status}: {log}");
 
-    restart_with_seeds(&mut cluster, 2, &seeds);
-    cluster.wait_ready();
-    wait_for_risk(&cluster, false);
+        restart_with_seeds(&mut cluster, 2, &seeds);
+        cluster.wait_ready();
+        cluster.assert_online(&[2], "device", true);
+    }
 }
 
 #[test]
