@@ -39,7 +39,10 @@ impl Route {
         if !self.has(Flag::OwnCredential) {
             account.restriction.check_route(self.scopes, self.has(Flag::Fleets))?;
         }
+
+        // Devices often share a user, and one of them could otherwise lock out the rest.
         let is_owner = self.has(Flag::SelfService)
+            && account.role > Role::Client
             && account.origin == AccountOrigin::StoredUser
             && account.username == parameters[0];
         if account.role >= self.role || is_owner { Ok(()) } else { Err(role_too_low(account.role, self.role)) }

@@ -308,7 +308,7 @@ pub enum UsersCommand {
     ///
     /// Its devices stay in their fleets and can raise alerts. To remove a whole device, use `rollcall devices decommission`.
     Remove(Change<NamedArguments>),
-    /// Change a user's password. Every user may change their own.
+    /// Change a user's password. Viewers and operators may change their own.
     Password(UserPasswordArguments),
 }
 

@@ -153,12 +153,13 @@ fn a_deleted_user_is_closed_and_every_change_is_recorded(cluster: &Cluster) {
         Connection::connect(to, &connect).map(|(connection, _)| connection).map_err(|refused| format!("{refused:?}"))
     });
 
-    // It may change its own password, and nothing else.
+    // It manages nothing, not even its own password.
     let own = basic("temp", "a password");
     let other = json!({"password": "another"});
     assert_eq!(call_as(cluster, (2, &own), "PUT", "users/user0/password", &[], &other).status, 403);
     assert_eq!(call_as(cluster, (2, &own), "GET", "users", &[], &Value::Null).status, 403);
-    assert_eq!(call_as(cluster, (2, &own), "PUT", "users/temp/password", &[], &other).status, 204);
+    assert_eq!(call_as(cluster, (2, &own), "PUT", "users/temp/password", &[], &other).status, 403);
+    assert_eq!(call(cluster, (2, ADMIN), "PUT", "users/temp/password", &other).status, 204);
 
     assert_closed(&mut connection, NOT_AUTHORIZED, SOON);
     let mut connection = cluster.connect_as(2, &account_connect(("temp", "another"), Version::V5, "of-temp"));

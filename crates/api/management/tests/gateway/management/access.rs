@@ -322,10 +322,13 @@ fn role_permissions_are_enforced() {
         assert_eq!(got, expected, "{role:?}");
     }
 
-    // A user changes its own password, whatever its role; a token has none.
-    set(Role::Client);
-    assert_eq!(call(&mut connection, "PUT", "users/user0/password", r#"{"password":"p"}"#).status(), 204);
-    assert_eq!(call(&mut connection, "PUT", "users/other/password", r#"{"password":"p"}"#).status(), 403);
+    // A person changes their own password. A device does not, and a token has none.
+    for (role, own) in [(Role::Client, 403), (Role::Viewer, 204)] {
+        set(role);
+        let password = r#"{"password":"correct horse"}"#;
+        assert_eq!(call(&mut connection, "PUT", "users/user0/password", password).status(), own);
+        assert_eq!(call(&mut connection, "PUT", "users/other/password", password).status(), 403);
+    }
 
     *running.world.bearer.lock().unwrap() = Some(("rct_t_s".into(), Role::Viewer));
     let bearer = "Authorization: Bearer rct_t_s\r\n";
