@@ -38,6 +38,10 @@ pub struct SheetCheck {
     pub existing_users: u64,
     /// How many of the users were deleted earlier. Their rows are errors unless `recreate_users` is set.
     pub deleted_users: u64,
+    /// How many of the client ids have a persistent session of another user. Their rows are errors unless
+    /// `replace_sessions` is set.
+    #[serde(default)]
+    pub foreign_sessions: u64,
     pub errors: Vec<SheetError>,
     pub warnings: Vec<String>,
 }

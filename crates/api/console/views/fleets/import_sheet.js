@@ -41,13 +41,14 @@ const FIELDS = [
  * @param {Api.SheetCheck} check
  * @returns {Field[]}
  */
-function optionFields({ columns, existing_devices, deleted_users }) {
+function optionFields({ columns, existing_devices, deleted_users, foreign_sessions = 0 }) {
   const hasLogins = columns.some(({ kind }) => kind === "username" || kind === "password");
   /** @type {[boolean, string, string][]} */
   const options = [
     [existing_devices > 0, "merge", "Keep the stored labels that the sheet omits"],
     [!hasLogins, "generate_keys", "Generate keys for new devices without one"],
     [deleted_users > 0, "recreate_users", `Create ${plural(deleted_users, "deleted user")} again`],
+    [foreign_sessions > 0, "replace_sessions", `Discard ${plural(foreign_sessions, "session")} of other users`],
   ];
 
   return options.filter(([applies]) => applies).map(([, name, label]) => ({ name, label, type: "checkbox" }));
@@ -72,6 +73,7 @@ function parameters(values, choices, columns = []) {
     keyless: String(!values.generate_keys),
     merge: String(Boolean(values.merge)),
     recreate_users: String(Boolean(values.recreate_users)),
+    replace_sessions: values.replace_sessions ? "true" : undefined,
   };
 }
 

@@ -4,6 +4,7 @@ use super::{
     FULL, INVALID,
     effects::{self, Changes},
     ensure_format_adopted,
+    foreign_sessions::{self, FOREIGN_SESSION},
     json::{into_change, new_client_id, with_keys},
     merge_error,
 };
@@ -69,6 +70,7 @@ pub(super) struct Import<'a> {
 #[utoipa::path(
     post,
     path = "/api/v1/device-identities",
+    params(("replace_sessions" = Option<bool>, Query, description = "confirms that other users lose their persistent sessions with these client ids")),
     request_body(content = api::IdentityLines, content_type = "application/x-ndjson"),
     responses((status = 200, description = "success", body = api::Imported)),
 )]
@@ -163,6 +165,12 @@ impl<'a> Import<'a> {
         ensure_format_adopted(self.call, &batch)?;
 
         let previewed = self.preview(&batch).await?;
+        let is_changed = |at: &usize| previewed.get(*at) != Some(&IdentityOutcome::Unchanged);
+        let changed = (0..batch.len()).filter(is_changed).map(|at| &batch[at]);
+        if let Some(session) = foreign_sessions::first_unconfirmed(self.call, changed).await? {
+            return Err(Stopped(FOREIGN_SESSION, session.describe_with_id()));
+        }
+
         let first_rejected =
             |all: &[IdentityOutcome]| all.iter().position(|one| *one == IdentityOutcome::TooManyProperties);
         let rest = batch.split_off(first_rejected(&previewed).unwrap_or(batch.len()));

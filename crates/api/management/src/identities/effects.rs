@@ -8,8 +8,9 @@ use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityUpdate, KeyUp
 use rollcall_types::ClientId;
 use std::collections::BTreeSet;
 
-const STATUS_BATCH_MAX: usize = 1000;
-const KICK_CONCURRENCY: usize = 32;
+pub(super) const STATUS_BATCH_MAX: usize = 1000;
+/// The number of clients that are checked or disconnected at once.
+pub(super) const CLIENT_CONCURRENCY: usize = 32;
 
 pub(super) type Changes = [(ClientId, IdentityChange)];
 
@@ -51,7 +52,7 @@ pub(super) async fn disconnect_excluded(
         let statuses = call.in_runtime(call.deps.queries.statuses(batch.to_vec())).await?;
         let online = batch.iter().zip(statuses).filter(|(_, status)| status.online);
         let kicks = stream::iter(online).map(|(client_id, _)| disconnect_if_excluded(call, client_id));
-        call.in_runtime(kicks.buffer_unordered(KICK_CONCURRENCY).try_collect::<()>()).await?;
+        call.in_runtime(kicks.buffer_unordered(CLIENT_CONCURRENCY).try_collect::<()>()).await?;
     }
 
     Ok(())
@@ -133,7 +134,7 @@ async fn kick(call: &Call<'_>, client_ids: &[ClientId]) -> Result<(), Problem> {
         }
     });
 
-    Ok(call.in_runtime(kicks.buffer_unordered(KICK_CONCURRENCY).try_collect::<()>()).await?)
+    Ok(call.in_runtime(kicks.buffer_unordered(CLIENT_CONCURRENCY).try_collect::<()>()).await?)
 }
 
 /// Counts the new identities with generated keys, which no device can have yet.

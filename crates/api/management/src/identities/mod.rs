@@ -2,12 +2,17 @@
 
 pub(super) mod bulk;
 mod effects;
+mod foreign_sessions;
 mod json;
 pub(super) mod sheet;
 
-use crate::{call::Call, clients::path_client_id, condition, device_leftovers, json_body::body};
+use crate::{
+    call::Call, clients::path_client_id, condition, device_leftovers, json_body::body,
+    resources::problems::DetailedProblem,
+};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use foreign_sessions::FOREIGN_SESSION;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use json::{into_change, new_client_id, summary};
 pub(super) use json::{with_keys, without_keys};
@@ -129,22 +134,26 @@ pub(super) async fn keys(call: &Call<'_>, text: &str) -> Result<Response<Bytes>,
 #[utoipa::path(
     put,
     path = "/api/v1/device-identities/{client_id}",
-    params(("client_id" = String, Path, description = "the client id", min_length = 1), ("If-Match" = Option<String>, Header, description = "* to apply only if the identity exists"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the identity does not exist yet")),
+    params(("client_id" = String, Path, description = "the client id", min_length = 1), ("replace_sessions" = Option<bool>, Query, description = "confirms that another user loses its persistent session with this client id"), ("If-Match" = Option<String>, Header, description = "* to apply only if the identity exists"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the identity does not exist yet")),
     request_body = api::GivenIdentity,
     responses((status = 200, description = "updated", body = api::DeviceIdentity), (status = 201, description = "created", body = api::DeviceIdentity)),
 )]
-pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> Result<Response<Bytes>, Problem> {
+pub(super) async fn put(
+    call: &Call<'_>,
+    request: &mut Request,
+    text: &str,
+) -> Result<Response<Bytes>, DetailedProblem> {
     let only_if = match condition::from_request(request)? {
         Condition::Always => Precondition::None,
         Condition::Absent => Precondition::Absent,
         Condition::Present => Precondition::Present,
         // An identity has no ETag, so none matches.
-        Condition::Tagged(_) => return Err(Problem::PRECONDITION_FAILED),
+        Condition::Tagged(_) => return Err(Problem::PRECONDITION_FAILED.into()),
     };
 
     let given: api::GivenIdentity = body(request, BODY_ERROR).await?;
     if given.client_id.as_ref().is_some_and(|other| other != text) {
-        return Err(INVALID.with_detail("the client_id in the body does not match the one in the path"));
+        return Err(INVALID.with_detail("the client_id in the body does not match the one in the path").into());
     }
 
     let summary = summary(&given);
@@ -155,12 +164,16 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
         Err(problem) => return Ok(INVALID.response_with_detail(&problem)),
     };
 
+    if let Some(session) = foreign_sessions::first_unconfirmed(call, [&(client_id.clone(), update.clone())]).await? {
+        return Err(DetailedProblem::new(FOREIGN_SESSION, session.describe_with_id()));
+    }
+
     let before = call.in_runtime(call.deps.identities.usage(&client_id)).await?;
     let has_other_login = before.holder.is_some() && !before.identity.is_some_and(|identity| identity.has_keys());
     let status = match change(call, &client_id, update, AuditAction::PutDeviceIdentity, &summary).await? {
         IdentityOutcome::Created => StatusCode::CREATED,
-        IdentityOutcome::NotFound | IdentityOutcome::AlreadyExists => return Err(Problem::PRECONDITION_FAILED),
-        IdentityOutcome::Full => return Err(FULL),
+        IdentityOutcome::NotFound | IdentityOutcome::AlreadyExists => return Err(Problem::PRECONDITION_FAILED.into()),
+        IdentityOutcome::Full => return Err(FULL.into()),
         IdentityOutcome::TooManyProperties => return Ok(INVALID.response_with_detail(&merge_error(&client_id))),
         IdentityOutcome::Updated | IdentityOutcome::Unchanged | IdentityOutcome::Deleted => StatusCode::OK,
     };

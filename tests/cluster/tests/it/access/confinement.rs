@@ -1,7 +1,7 @@
 //! On default settings, a device that a policy, an ACL or an identity describes gets nothing beyond that.
 
 use super::postgres_logins::{log_in, one_node};
-use crate::common::{account_connect, assert_closed, cli, json_of, outcome};
+use crate::common::{account_connect, assert_closed, call, cli, json_of, outcome};
 use crate::rules::{api, put_rule};
 use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::http_target::HttpTarget;
@@ -82,8 +82,27 @@ fn only_the_user_that_an_identity_names_connects_under_its_client_id() {
 
     let sheet = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(sheet.path(), format!("Client ID,Password\ncharger-1,{PASSWORD}\ncharger-2,{PASSWORD}\n")).unwrap();
-    let (code, text) =
-        outcome(cli(&cluster, (0, ADMIN), &["devices", "import", sheet.path().to_str().unwrap()]).output());
+    let import = |flags: &[&str]| {
+        let arguments = [&["devices", "import", sheet.path().to_str().unwrap()], flags].concat();
+        outcome(cli(&cluster, (0, ADMIN), &arguments).output())
+    };
+
+    // No way to name the user takes the session unasked.
+    let (code, text) = import(&[]);
+    assert!(
+        code == Some(1) && text.contains("has a persistent session") && text.contains("--replace-sessions"),
+        "{text}"
+    );
+
+    let identity = json!({"client_id": "charger-1", "username": "charger-1", "keyless": true});
+    for (method, path) in [("PUT", "device-identities/charger-1"), ("POST", "device-identities")] {
+        let response = call(&cluster, (0, ADMIN), method, path, &identity);
+        assert!(response.status == 409 && response.text().contains("foreign_session"), "{}", response.text());
+    }
+    assert_eq!(call(&cluster, (0, ADMIN), "GET", "device-identities/charger-2", &json!(null)).status, 404);
+    cluster.assert_online(&[0], "charger-1", true);
+
+    let (code, text) = import(&["--replace-sessions"]);
     assert_eq!(code, Some(0), "{text}");
     assert_closed(&mut early, ADMINISTRATIVE_ACTION, super::SOON);
 

@@ -4,15 +4,18 @@ use super::{fleet, request::SheetRequest};
 use crate::{
     call::Call,
     caller::refusal_problem,
-    identities::json::{new_client_id, without_keys},
+    identities::{
+        foreign_sessions,
+        json::{into_change, new_client_id, without_keys},
+    },
     sso_names::reject_reserved,
 };
 use rollcall_api_model as api;
 use rollcall_cluster::{ClusterState, Role, UserImportResult};
 use rollcall_http_gateway::error_response::Problem;
-use rollcall_identities::IdentityPageQuery;
+use rollcall_identities::{IdentityChange, IdentityPageQuery, KeyUpdate, Precondition};
 use rollcall_import::sheet::{FleetDepartures, Row, RowProblems, merge_conflict, omission_warning, omitted_labels};
-use rollcall_types::{PartitionId, formats};
+use rollcall_types::{ClientId, PartitionId, formats};
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
     ops::Bound,
@@ -194,8 +197,40 @@ impl Check<'_> {
             self.warnings.add_for_file(omission_warning(losses.len(), label, row.client_id()));
         }
 
+        self.sessions(&stored).await
+    }
+
+    async fn sessions(&mut self, stored: &BTreeMap<String, api::DeviceIdentity>) -> Result<(), Problem> {
+        // A repeated import needs no query per device.
+        let keeps_owner = |row: &Row| {
+            stored.get(row.client_id()).is_some_and(|stored| {
+                let keeps_user = row.identity.username.is_none() || row.identity.username == stored.username;
+                keeps_user && (!row.has_key() || stored.keyless.is_none())
+            })
+        };
+        let rows = self.given.sheet.rows.iter().filter(|row| !keeps_owner(row));
+        let changes: Vec<_> = rows.clone().filter_map(|row| change_of(self.call, row).ok()).collect();
+
+        let sessions = foreign_sessions::find(self.call, &changes).await?;
+        self.report.foreign_sessions = sessions.len() as u64;
+        if foreign_sessions::is_confirmed(self.call)? {
+            return Ok(());
+        }
+
+        let by_id: BTreeMap<_, _> = sessions.iter().map(|session| (session.client_id.as_str(), session)).collect();
+        for row in rows {
+            if let Some(session) = by_id.get(row.client_id()) {
+                self.errors.add(row.number, session.describe());
+            }
+        }
+
         Ok(())
     }
+}
+
+pub(super) fn change_of(call: &Call<'_>, row: &Row) -> Result<(ClientId, IdentityChange), String> {
+    let client_id = new_client_id(row.client_id(), call.worker.client_id_bytes_max)?;
+    Ok((client_id, into_change(row.identity.clone(), Precondition::None, KeyUpdate::Initial)?))
 }
 
 /// Returns the identities that the rows would update. It skips the pages between their client ids, so that a small

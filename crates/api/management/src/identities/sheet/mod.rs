@@ -8,10 +8,7 @@ mod fleet;
 mod request;
 mod users;
 
-use super::{
-    bulk::Import,
-    json::{into_change, new_client_id},
-};
+use super::bulk::Import;
 use crate::{call::Call, manifests::context::catch_up, resources::problems::DetailedProblem};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -19,9 +16,7 @@ use request::{INVALID_SHEET, SheetRequest};
 use rollcall_api_model as api;
 use rollcall_cluster::AuditAction;
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use rollcall_identities::{IdentityChange, KeyUpdate, Precondition};
-use rollcall_import::sheet::{Row, Sheet, describe_error};
-use rollcall_types::ClientId;
+use rollcall_import::sheet::{Sheet, describe_error};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -99,7 +94,8 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
         next += batch.rows;
 
         // The identities come first, so that a disabled device is never able to log in.
-        let changes: Result<Vec<_>, String> = offered[..batch.rows].iter().map(|row| change_of(call, row)).collect();
+        let changes: Result<Vec<_>, String> =
+            offered[..batch.rows].iter().map(|row| check::change_of(call, row)).collect();
         identities.commit_batch(changes.map_err(|cause| DetailedProblem::new(INVALID_SHEET, cause))?).await?;
         batch.commit(call, &mut user_totals).await?;
     }
@@ -121,11 +117,6 @@ async fn catch_up_before_check(call: &Call<'_>) -> Result<(), Problem> {
         }
         result => result,
     }
-}
-
-fn change_of(call: &Call<'_>, row: &Row) -> Result<(ClientId, IdentityChange), String> {
-    let client_id = new_client_id(row.client_id(), call.worker.client_id_bytes_max)?;
-    Ok((client_id, into_change(row.identity.clone(), Precondition::None, KeyUpdate::Initial)?))
 }
 
 fn ensure_importable(given: &SheetRequest, report: &api::SheetCheck) -> Result<(), DetailedProblem> {

@@ -10,8 +10,9 @@ use rollcall_http_gateway::{
 use rollcall_import::sheet::{Sheet, SheetOptions, UnknownColumns};
 use utoipa::IntoParams;
 
-const PARAMETERS: &[&str] = &["labels", "skip", "unknown", "fleet", "keyless", "merge", "recreate_users", "from"];
-const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are labels, skip, unknown, fleet, keyless, merge, recreate_users and from";
+const PARAMETERS: &[&str] =
+    &["labels", "skip", "unknown", "fleet", "keyless", "merge", "recreate_users", "replace_sessions", "from"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are labels, skip, unknown, fleet, keyless, merge, recreate_users, replace_sessions and from";
 
 pub(super) const INVALID_SHEET: Problem = Problem::invalid("invalid_sheet", "the sheet is invalid");
 
@@ -35,6 +36,8 @@ pub(super) struct SheetParameters {
     merge: Option<bool>,
     /// creates users again that were deleted
     recreate_users: Option<bool>,
+    /// confirms that other users lose their persistent sessions with these client ids
+    replace_sessions: Option<bool>,
 }
 
 pub(super) struct SheetRequest {

@@ -101,6 +101,9 @@ pub struct SetArguments {
     /// Store no keys, to label a device that logs in with a password or a certificate.
     #[arg(long)]
     keyless: bool,
+    /// Confirm that another user loses its persistent session with this client id.
+    #[arg(long)]
+    replace_sessions: bool,
 }
 
 #[derive(Args, Debug)]
@@ -131,15 +134,16 @@ pub fn run(command: &DevicesCommand) -> Result<(), Failure> {
         DevicesCommand::Keys(device) => {
             print(device, &Api::new(&device.api)?.read(&format!("device-keys/{}", encode_segment(&device.id)))?)
         }
-        DevicesCommand::Set(SetArguments { device, property, keyless }) => {
+        DevicesCommand::Set(SetArguments { device, property, keyless, replace_sessions }) => {
             let body = GivenIdentity {
                 properties: (!property.is_empty()).then(|| property.clone()),
                 keyless: keyless.then_some(true),
                 ..GivenIdentity::default()
             };
-            print(device, &send(device, &[], &body)?)
+            let query = if *replace_sessions { sheet::REPLACE_SESSIONS } else { "" };
+            print(device, &send(device, query, &[], &body)?)
         }
-        DevicesCommand::Add(SetArguments { device, property, keyless }) => {
+        DevicesCommand::Add(SetArguments { device, property, keyless, .. }) => {
             let body = GivenIdentity {
                 properties: Some(property.clone()),
                 keyless: keyless.then_some(true),
@@ -186,7 +190,7 @@ fn put(
     (header, problem): Precondition,
     body: &GivenIdentity,
 ) -> Result<Received<DeviceIdentity>, Failure> {
-    send(device, &[(header, "*")], body).map_err(|failure| match failure.messages() {
+    send(device, "", &[(header, "*")], body).map_err(|failure| match failure.messages() {
         [why] if why.starts_with("412") => Failure::new(format!("412: {} {problem}", printable(&device.id))),
         _ => failure,
     })
@@ -194,10 +198,12 @@ fn put(
 
 fn send(
     device: &DeviceArguments,
+    query: &str,
     headers: &[(&str, &str)],
     body: &GivenIdentity,
 ) -> Result<Received<DeviceIdentity>, Failure> {
-    let response = Api::new(&device.api)?.send(Method::Put, &device.path(), headers, &json!(body).to_string())?;
+    let path = format!("{}?{query}", device.path());
+    let response = Api::new(&device.api)?.send(Method::Put, &path, headers, &json!(body).to_string())?;
     serde_json::from_slice(&response).map_err(|_| Failure::new("the response is not a device identity"))
 }
 

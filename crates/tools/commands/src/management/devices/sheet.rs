@@ -12,6 +12,7 @@ use serde_json::json;
 use ureq::SendBody;
 
 const UNKNOWN: &str = "unknown";
+pub(super) const REPLACE_SESSIONS: &str = "replace_sessions=true";
 
 /// A sheet on its way to a node. No `Debug`, because it holds secrets.
 pub(super) struct NodeImport<'a> {
@@ -20,6 +21,7 @@ pub(super) struct NodeImport<'a> {
     pub(super) bytes: &'a [u8],
     pub(super) options: &'a SheetOptions,
     pub(super) recreate_users: bool,
+    pub(super) replace_sessions: bool,
     pub(super) as_json: bool,
 }
 
@@ -86,6 +88,7 @@ impl NodeImport<'_> {
 
     fn post<T: DeserializeOwned>(&self, path: &str, from: Option<u64>) -> Result<T, Failure> {
         let mut query = query(self.options, self.recreate_users);
+        query.extend(self.replace_sessions.then(|| REPLACE_SESSIONS.to_owned()));
         query.extend(from.map(|from| format!("from={from}")));
 
         let mut body = self.bytes;

@@ -52,6 +52,9 @@ pub struct ImportArguments {
     /// Create users again that were deleted.
     #[arg(long)]
     recreate_users: bool,
+    /// Confirm that other users lose their persistent sessions with these client ids.
+    #[arg(long)]
+    replace_sessions: bool,
     /// Only check the file, show what each column becomes, and compare its properties with the stored ones.
     #[arg(long)]
     dry_run: bool,
@@ -177,8 +180,15 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
     let Sheet { columns, rows, errors, warnings, has_logins, .. } = Sheet::read(&bytes, options);
     if has_logins || (options.fleet.is_some() && !columns.is_empty()) {
         let api = streaming_api(&arguments.api)?;
-        let recreate_users = arguments.recreate_users;
-        let import = NodeImport { api, file_name, bytes: &bytes, options, recreate_users, as_json: arguments.api.json };
+        let import = NodeImport {
+            api,
+            file_name,
+            bytes: &bytes,
+            options,
+            recreate_users: arguments.recreate_users,
+            replace_sessions: arguments.replace_sessions,
+            as_json: arguments.api.json,
+        };
         return import.run(arguments.dry_run);
     }
 
@@ -217,7 +227,8 @@ fn import_identities(arguments: &ImportArguments, upload: &Upload) -> Result<(),
     // The bar is hidden unless standard error is a terminal.
     let progress = ProgressBar::new(bytes);
     let mut body = progress.wrap_read(&upload.body[..]);
-    let response = api.post_file("device-identities", bytes, SendBody::from_reader(&mut body));
+    let query = if arguments.replace_sessions { sheet::REPLACE_SESSIONS } else { "" };
+    let response = api.post_file(&format!("device-identities?{query}"), bytes, SendBody::from_reader(&mut body));
     let response = response.map_err(|failure| with_advice(failure, progress.position()));
     progress.finish_and_clear();
 
