@@ -12,8 +12,8 @@ use crate::{
     feeds::{Feeds, follower},
     fleets::{client::FleetClient, leader as fleet_leader},
     groups::{
-        Groups, Topology, disk_watch, group::GroupError, heartbeats, leadership, log_migration, maintenance,
-        snapshot_policy, stores::AnyStores, term_check::TermCheck,
+        Groups, Topology, disk_watch, group::GroupError, heartbeats, leadership, maintenance, snapshot_policy,
+        stores::AnyStores, term_check::TermCheck,
     },
     hosting::{erasure::ReplicaEraser, inbox_groups, partitions::PartitionHosting},
     identities::client::IdentityClient,
@@ -109,7 +109,6 @@ impl Replication {
                 hosting.open(partition).await?;
             }
 
-            tasks.spawn(log_migration::run(Arc::clone(&groups), Arc::clone(&store), stop.clone()));
             tasks.spawn(Arc::clone(&hosting).follow(stop.clone()));
             let eraser = ReplicaEraser::new(&groups, &store, &read_points, |group| group.as_inbox_group().is_some());
             tasks.spawn(inbox_groups::follow(Arc::clone(&groups), store, eraser, stop.clone()));
@@ -280,7 +279,7 @@ impl Replication {
     /// is formed, and before this node registers.
     ///
     /// # Errors
-    /// Fails if the cluster has an older format, and this node's configuration forbids a newer one.
+    /// Fails if members of the previous release keep the cluster from adopting it.
     pub fn adopt_serving_format(&self) -> BoxFuture<'_, Result<(), AdoptionBlocked>> {
         Box::pin(format_adoption::adopt_serving_format(&self.groups, &self.cluster, &self.state_reads))
     }

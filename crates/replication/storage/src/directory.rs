@@ -1,7 +1,7 @@
 //! A node's data directory. One process locks it, and its header records the cluster and node that own it.
 //!
-//! It contains `lock`, `header`, `starts`, `clocks`, `witness`, `db/` (sled) and `snapshots/`. Later come
-//! `journal/`, `journal-witness` and `spools/`. A new member also has `joining`. A cluster that was bootstrapped by
+//! It contains `lock`, `header`, `starts`, `clocks`, `witness`, `db/` (sled), `journal/`, `journal-witness`,
+//! `snapshots/` and `spools/`. A new member also has `joining`. A cluster that was bootstrapped by
 //! release 0.4.0 or later has `initial-format`. `monitoring` holds the history of load, fleets and alarms.
 //! `audit-position` names the last audit record that the node has logged. `running` exists until a clean shutdown.
 //! `cluster-secret` holds the secret that a single node has generated.
@@ -116,7 +116,7 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Returns true if the journal must exist, and the logs of new partitions start there.
+    /// Returns true if the journal must exist.
     pub(crate) fn has_partition_journal(&self) -> bool {
         self.inner.header.lock().has_partition_journal
     }

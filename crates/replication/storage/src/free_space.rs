@@ -24,12 +24,11 @@ pub(crate) fn is_sufficient(directory: &Path) -> bool {
     rustix::fs::statvfs(directory).is_ok_and(is_free) && probe_allocation(directory).is_ok()
 }
 
-/// Fails unless a copy of this size leaves as much again, and [`MIN_FREE_BYTES`], for the writes that continue beside
-/// it. Blocks on disk I/O.
+/// Fails unless a copy of this size leaves [`MIN_FREE_BYTES`]. Blocks on disk I/O.
 pub(crate) fn ensure_room_for_copy(directory: &Path, copy_bytes: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(directory)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let needed = copy_bytes.saturating_mul(2).saturating_add(MIN_FREE_BYTES);
+    let needed = copy_bytes.saturating_add(MIN_FREE_BYTES);
 
     // Some file systems report no size at all.
     if free < needed && disk.f_blocks > 0 {
@@ -72,7 +71,7 @@ mod tests {
         ensure_room_for_copy(place.path(), 1 << 20).unwrap();
 
         let error = ensure_room_for_copy(place.path(), 1 << 60).unwrap_err().to_string();
-        assert!(error.ends_with(&format!("MiB free, and needs {} MiB", (1_u64 << 41) + 32)), "{error}");
+        assert!(error.ends_with(&format!("MiB free, and needs {} MiB", (1_u64 << 40) + 32)), "{error}");
     }
 
     #[test]

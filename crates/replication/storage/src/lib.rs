@@ -5,14 +5,14 @@
 //! the public API.
 //!
 //! # Guarantees
-//! - No write is acknowledged before it is durable. One sled flush and one `fdatasync` of sled's file cover the pending
-//!   writes of all groups (`writer`). sled's own flush does not fsync on Linux.
+//! - No write is acknowledged before it is durable. One sled flush and one `fdatasync` of sled's file cover all
+//!   pending writes (`writer`). sled's own flush does not fsync on Linux.
 //! - After corruption or data loss, the store either returns correct data or an error that names the group and, if
 //!   known, the log index. Every record has a format version and a checksum over its location and content (`record`).
 //!   Each entry stores the previous entry's term, which `recovery` verifies. Because sled silently drops a torn tail, a
 //!   separate file records each group's last acknowledged write (`witness`).
-//! - The logs of inbox groups are stored in the `journal` instead of sled, and so are those of partitions after
-//!   [`Store::move_partitions_to_journal`]. The journal has its own writer and witness.
+//! - Only the log of the cluster group is in sled. All others are in the `journal`, which has its own writer and
+//!   witness.
 //! - After a failed write, flush or sync, the store fails permanently ([`Store::health`]) and acknowledges nothing
 //!   more. The next process reads from the disk, not from the page cache (`page_cache`).
 //!
@@ -25,6 +25,7 @@ mod atomic_file;
 mod clock_file;
 mod config;
 mod directory;
+mod earlier_formats;
 mod envelope;
 mod error;
 mod free_space;

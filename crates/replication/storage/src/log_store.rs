@@ -23,9 +23,9 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, Range, RangeBounds},
-    sync::{Arc, OnceLock},
+    sync::Arc,
 };
-use tokio::sync::{OwnedSemaphorePermit, RwLock, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// The maximum total size of the entries that one size-limited log read returns. This bounds the size of replication
 /// messages to a lagging follower. The first entry is returned regardless of its size.
@@ -41,17 +41,8 @@ const READ_ATTEMPTS: u32 = 8;
 pub struct LogStore {
     pub(crate) group: Arc<GroupLog>,
     pub(crate) shared: Arc<SharedState>,
-    pub(crate) engine: Arc<Engine>,
-}
-
-/// Selects where a group's log is stored. All handles of the log share it.
-#[derive(Default)]
-pub(crate) struct Engine {
-    /// Empty while the log is in sled.
-    pub(crate) journal: OnceLock<Arc<Journal>>,
-    /// A write holds this lock in shared mode from its encoding until it is queued. The end of a move holds it
-    /// exclusively.
-    pub(crate) gate: RwLock<()>,
+    /// `None` for the cluster group, whose log is in sled.
+    pub(crate) journal: Option<Arc<Journal>>,
 }
 
 impl LogStore {
@@ -73,7 +64,7 @@ impl LogStore {
 
     /// Returns the journal if it stores this log.
     pub(crate) fn journal(&self) -> Option<&Arc<Journal>> {
-        self.engine.journal.get()
+        self.journal.as_ref()
     }
 
     fn queue(&self) -> &Arc<Queue> {
@@ -82,11 +73,7 @@ impl LogStore {
 
     /// In the journal, the writes of partitions go before messages.
     fn priority(&self) -> Priority {
-        if self.journal().is_some() && self.group.id.as_partition().is_some() {
-            Priority::High
-        } else {
-            Priority::Normal
-        }
+        if self.group.id.as_partition().is_some() { Priority::High } else { Priority::Normal }
     }
 
     pub(crate) async fn reserve_capacity(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
@@ -116,8 +103,6 @@ impl LogStore {
             callback.io_completed(Ok(()));
             return Ok(());
         };
-
-        let _engine = self.engine.gate.read().await;
 
         // The view is not locked while the entries are encoded and wait for capacity.
         let (append_position, truncations) = {
@@ -272,7 +257,12 @@ impl LogStore {
 }
 
 /// Reads the entries in `range`, up to `bytes_max` but at least one. A missing entry is an error.
-fn read_tree(group: GroupId, tree: &sled::Tree, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
+pub(crate) fn read_tree(
+    group: GroupId,
+    tree: &sled::Tree,
+    range: Range<u64>,
+    bytes_max: Option<usize>,
+) -> io::Result<Vec<Entry>> {
     let mut decoder = EntryDecoder::new(group);
     let mut entries = Vec::new();
     let mut expected = range.start;
@@ -349,7 +339,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // Publish the vote's term before the vote is queued, because read points depend on this order; see
         // `saved_term`.
         self.group.raise_saved_term(vote.leader_id.term);
-        let _engine = self.engine.gate.read().await;
         let permit = self.reserve_capacity(0).await?;
         let (done, waiting) = oneshot::channel();
         // If the queue is closed, the sender is dropped and the wait below returns an error.
@@ -358,7 +347,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        let _engine = self.engine.gate.read().await;
         let permit = self.reserve_capacity(0).await?;
         let mut view = self.group.view();
         self.push(WriteOpKind::Committed { committed }, permit).map_err(|_| self.unavailable_error())?;
@@ -387,7 +375,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, after: Option<LogId>) -> io::Result<()> {
-        let _engine = self.engine.gate.read().await;
         let permit = self.reserve_capacity(0).await?;
         let (done, waiting) = oneshot::channel();
         {
@@ -404,7 +391,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let _engine = self.engine.gate.read().await;
         let permit = self.reserve_capacity(0).await?;
         let mut view = self.group.view();
         self.push(WriteOpKind::Purge { upto }, permit).map_err(|_| self.unavailable_error())?;

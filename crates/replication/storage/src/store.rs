@@ -1,20 +1,18 @@
 //! A node's store: a sled database and a journal, each with its own witness and writer thread.
 
 mod erase;
-mod migration;
-#[cfg(test)]
-mod migration_test;
 
 use crate::{
     atomic_file,
     clock_file::ClockFile,
     config::StoreConfig,
     directory::DataDirectory,
-    error::{CorruptLog, StoreError},
+    earlier_formats::{self, SledLog},
+    error::StoreError,
     free_space,
     header::DirectoryId,
     health::Health,
-    journal::{self, segment::SegmentDirectory, writer::Journal},
+    journal::{self, writer::Journal},
     log::{
         database_file::DatabaseFile,
         entry_cache::EntryCache,
@@ -26,7 +24,7 @@ use crate::{
         witness::{Witness, witness_path},
         writer::{SharedState, SyncDatabase, Writer},
     },
-    log_store::{Engine, LogStore},
+    log_store::LogStore,
     metrics::Metrics,
     page_cache,
     snapshots::store::SnapshotStore,
@@ -41,7 +39,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     thread::{self, JoinHandle},
@@ -68,15 +66,13 @@ const INBOX_CACHE_FACTOR: usize = 8;
 pub struct Store {
     shared: Arc<SharedState>,
     directory: DataDirectory,
+    journal: Arc<Journal>,
     state: Mutex<StoreState>,
 }
 
 struct StoreState {
     database: Option<sled::Db>,
     groups: BTreeMap<GroupId, (Arc<GroupLog>, Option<SnapshotStore>)>,
-    engines: BTreeMap<GroupId, Arc<Engine>>,
-    /// `None` until a group needs it, so that the data directory stays compatible with earlier releases.
-    journal: Option<Arc<Journal>>,
     spools: BTreeMap<GroupId, Arc<SpoolFiles>>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -100,7 +96,7 @@ impl Store {
     ) -> Result<Store, StoreError> {
         let path = directory.path().join("db");
         let opened = catch_unwind(AssertUnwindSafe(|| recover_database(directory, &path, &config)));
-        let (database, witness, groups) = opened.unwrap_or_else(|panic| {
+        let RecoveredDatabase { database, witness, cluster, partitions } = opened.unwrap_or_else(|panic| {
             let reason = panic.downcast_ref::<String>().cloned();
             let reason = reason.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
             let reason = format!("recovery panicked: {}", reason.unwrap_or_else(|| "no message".to_owned()));
@@ -108,13 +104,20 @@ impl Store {
         })?;
 
         let io = |source: io::Error| StoreError::Io { path: path.clone(), source };
-        let sync_database = match sync_database {
+        let mut sync_database = match sync_database {
             Some(sync_database) => sync_database,
             None => {
                 let mut file = DatabaseFile::open(&path.join("db")).map_err(io)?;
                 Box::new(move || file.sync())
             }
         };
+
+        let mut appender = journal::recovery::open(directory, &config)?;
+        let mut make_durable = || database.flush().map_err(io::Error::from).and_then(|_| sync_database());
+        earlier_formats::convert(directory, &partitions, &mut appender, &mut make_durable, &mut || {})?;
+
+        let in_journal = appender.state.log_metadata.iter().map(|(id, metadata)| journal_log(&config, *id, *metadata));
+        let groups = in_journal.chain(cluster.clone()).map(|log| (log.id, (log, None))).collect();
 
         let metrics = Arc::new(Metrics::new());
         let shared = Arc::new(SharedState {
@@ -127,48 +130,21 @@ impl Store {
             config,
         });
 
-        let mut purger = Purger::default();
-        for group in groups.values().filter(|group| group.writer_state().pending_deletion.is_some()) {
-            purger.add(group);
-        }
-
-        let writer = Writer { shared: Arc::clone(&shared), database: database.clone(), sync_database, witness, purger };
-        let thread = thread::Builder::new().name("rollcall-storage".to_owned()).spawn(move || writer.run());
+        let (journal, journal_thread) = Journal::start(appender, &shared).map_err(io)?;
         let open = StoreState {
-            database: Some(database),
-            groups: groups.into_iter().map(|(id, group)| (id, (group, None))).collect(),
-            engines: BTreeMap::new(),
-            journal: None,
+            database: Some(database.clone()),
+            groups,
             spools: BTreeMap::new(),
-            threads: vec![thread.map_err(io)?],
+            threads: vec![journal_thread],
         };
+        let store =
+            Store { shared: Arc::clone(&shared), directory: directory.clone(), journal, state: Mutex::new(open) };
 
-        let store = Store { shared, directory: directory.clone(), state: Mutex::new(open) };
-        store.recover_journal()?;
+        let writer = Writer { shared, database, sync_database, witness, purger: Purger::new(cluster) };
+        let thread = thread::Builder::new().name("rollcall-storage".to_owned()).spawn(move || writer.run());
+        store.state.lock().threads.push(thread.map_err(io)?);
+
         Ok(store)
-    }
-
-    /// Replays the journal if it exists. Fails if the header or sled shows that it is lost.
-    fn recover_journal(&self) -> Result<(), StoreError> {
-        let witness = SegmentDirectory::new(self.directory.path(), self.directory.id()).witness_path();
-        if self.directory.has_partition_journal() && !witness.exists() {
-            return Err(StoreError::Witness { path: witness, reason: "it is missing".to_owned() });
-        }
-
-        let mut open = self.state.lock();
-        if journal::recovery::exists(&self.directory) {
-            self.journal(&mut open)?;
-        }
-
-        // So far, only the logs in the journal have an engine.
-        for (id, (log, _)) in &open.groups {
-            if log.writer_state().is_retired && !open.engines.contains_key(id) {
-                let reason = "it has moved to the journal, which does not contain it".to_owned();
-                return Err(CorruptLog { group: *id, index: None, reason }.into());
-            }
-        }
-
-        Ok(())
     }
 
     /// Returns the file that stores each Raft group's replicated clock across restarts.
@@ -185,47 +161,9 @@ impl Store {
         Arc::clone(self.state.lock().spools.entry(group).or_insert_with(new))
     }
 
-    /// Returns the journal. The first call replays or creates it.
-    fn journal(&self, open: &mut StoreState) -> Result<Arc<Journal>, StoreError> {
-        if let Some(journal) = &open.journal {
-            return Ok(Arc::clone(journal));
-        }
-
-        let appender = journal::recovery::open(&self.directory, &self.shared.config)?;
-        let logs = appender.state.log_metadata.clone();
-        let (journal, thread) = Journal::start(appender, &self.shared)
-            .map_err(|source| StoreError::Io { path: self.directory.path().to_owned(), source })?;
-        open.threads.push(thread);
-
-        for (id, metadata) in logs {
-            self.add_journal_log(open, &journal, id, metadata);
-        }
-
-        Ok(Arc::clone(open.journal.insert(journal)))
-    }
-
-    /// Registers a log in the journal. It replaces the group's log in sled, if there is one.
-    fn add_journal_log(&self, open: &mut StoreState, journal: &Arc<Journal>, id: GroupId, metadata: LogMetadata) {
-        let factor = if id.as_inbox_group().is_some() { INBOX_CACHE_FACTOR } else { 1 };
-        let mut cache = EntryCache::new(self.shared.config.group_cache_bytes.saturating_mul(factor));
-        cache.finish_recovery(metadata.extent.end());
-
-        match open.groups.entry(id) {
-            Entry::Occupied(moved) => moved.get().0.replace_view(metadata, cache),
-            Entry::Vacant(new) => {
-                new.insert((Arc::new(GroupLog::new(id, None, metadata, None, cache)), None));
-            }
-        }
-
-        let engine = Engine { journal: OnceLock::from(Arc::clone(journal)), ..Engine::default() };
-        open.engines.insert(id, Arc::new(engine));
-    }
-
-    /// Returns a handle to a group's log, if it has one.
-    fn log(&self, open: &mut StoreState, id: GroupId) -> Option<LogStore> {
-        let group = Arc::clone(&open.groups.get(&id)?.0);
-        let engine = Arc::clone(open.engines.entry(id).or_default());
-        Some(LogStore { group, shared: Arc::clone(&self.shared), engine })
+    fn handle_of(&self, group: &Arc<GroupLog>) -> LogStore {
+        let journal = (group.id != GroupId::CLUSTER).then(|| Arc::clone(&self.journal));
+        LogStore { group: Arc::clone(group), shared: Arc::clone(&self.shared), journal }
     }
 
     /// Returns handles to a group's log and snapshots, which are empty for a new group. Repeated calls share the same
@@ -247,16 +185,13 @@ impl Store {
             if !is_inbox_group && count >= GROUPS_MAX {
                 return Err(StoreError::TooManyGroups { limit: GROUPS_MAX });
             }
-
-            if is_inbox_group || (group.as_partition().is_some() && self.directory.has_partition_journal()) {
-                let journal = self.journal(&mut open)?;
-                self.add_journal_log(&mut open, &journal, group, LogMetadata::default());
-            }
         }
 
-        let engine = Arc::clone(open.engines.entry(group).or_default());
         let (log, snapshots) = match open.groups.entry(group) {
             Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) if group != GroupId::CLUSTER => {
+                new.insert((journal_log(&self.shared.config, group, LogMetadata::default()), None))
+            }
             Entry::Vacant(new) => {
                 let tree = database.open_tree(tree_name(group)).map_err(|error| StoreError::Database {
                     path: self.directory.path().join("db"),
@@ -279,7 +214,7 @@ impl Store {
             }
         };
 
-        Ok((LogStore { group: Arc::clone(log), shared: Arc::clone(&self.shared), engine }, snapshots))
+        Ok((self.handle_of(log), snapshots))
     }
 
     /// Returns the groups that have a log in this store.
@@ -331,11 +266,9 @@ impl Store {
     /// fail. Blocks on disk I/O.
     pub fn close(&self) {
         self.shared.queue.close();
-        let mut open = self.state.lock();
-        if let Some(journal) = &open.journal {
-            journal.queue.close();
-        }
+        self.journal.queue.close();
 
+        let mut open = self.state.lock();
         for thread in open.threads.drain(..) {
             if thread.join().is_err() {
                 self.shared.health.fail(&io::Error::other("the storage thread panicked"));
@@ -357,9 +290,23 @@ impl Drop for Store {
     }
 }
 
-type RecoveredDatabase = (sled::Db, Witness, BTreeMap<GroupId, Arc<GroupLog>>);
+fn journal_log(config: &StoreConfig, id: GroupId, metadata: LogMetadata) -> Arc<GroupLog> {
+    let factor = if id.as_inbox_group().is_some() { INBOX_CACHE_FACTOR } else { 1 };
+    let mut cache = EntryCache::new(config.group_cache_bytes.saturating_mul(factor));
+    cache.finish_recovery(metadata.extent.end());
 
-fn recover_database(
+    Arc::new(GroupLog::new(id, None, metadata, None, cache))
+}
+
+pub(crate) struct RecoveredDatabase {
+    pub(crate) database: sled::Db,
+    witness: Witness,
+    cluster: Option<Arc<GroupLog>>,
+    /// Only a directory from before format 10 has any.
+    pub(crate) partitions: Vec<SledLog>,
+}
+
+pub(crate) fn recover_database(
     directory: &DataDirectory,
     path: &Path,
     config: &StoreConfig,
@@ -402,14 +349,19 @@ fn recover_database(
         return Err(refuse(format!("the log of {lost} is missing")));
     }
 
-    let mut groups = BTreeMap::new();
+    let mut cluster = None;
+    let mut partitions = Vec::new();
     for (id, tree) in trees {
         let witnessed = witness.revisions().get(&id).copied().unwrap_or(0);
-        let group = recovery::recover(id, tree, witnessed, config.group_cache_bytes, path)?;
-        groups.insert(id, Arc::new(group));
+        let log = recovery::recover(id, tree.clone(), witnessed, config.group_cache_bytes, path)?;
+        if id == GroupId::CLUSTER {
+            cluster = Some(Arc::new(log));
+        } else {
+            partitions.push(SledLog::new(&log, tree));
+        }
     }
 
-    Ok((database, witness, groups))
+    Ok(RecoveredDatabase { database, witness, cluster, partitions })
 }
 
 #[expect(clippy::disallowed_methods, reason = "bounded polling for a lock that has no release notification")]

@@ -21,20 +21,20 @@ use std::{
 const ROLE: &str = "ROLLCALL_STORAGE_CHILD";
 const DIRECTORY: &str = "ROLLCALL_STORAGE_DIRECTORY";
 const KILLS: u32 = 10;
-/// Three in the database, two in the journal.
+/// One in the database, four in the journal.
 const GROUPS: [u32; 5] = [0, 1, 2, INBOXES.0, INBOXES.0 + 1];
 const INBOXES: GroupId = GroupId(100_000);
 
 fn main() -> ExitCode {
     match std::env::var(ROLE).as_deref() {
         Ok("writer") => runtime().block_on(write_until_killed()),
-        Ok("starved") => runtime().block_on(write_until_refused(GroupId(1))),
+        Ok("starved") => runtime().block_on(write_until_refused(GroupId::CLUSTER)),
         Ok("starved journal") => runtime().block_on(write_until_refused(INBOXES)),
         // Listing the workspace's tests must not run these.
         _ if std::env::args().any(|argument| argument == "--list") => {}
         _ => {
             runtime().block_on(nothing_acknowledged_is_lost_by_kills());
-            runtime().block_on(a_refused_write_ends_all_service_and_loses_nothing("starved", GroupId(1)));
+            runtime().block_on(a_refused_write_ends_all_service_and_loses_nothing("starved", GroupId::CLUSTER));
             runtime().block_on(a_refused_write_ends_all_service_and_loses_nothing("starved journal", INBOXES));
         }
     }

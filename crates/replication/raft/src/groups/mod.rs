@@ -18,7 +18,6 @@ mod leader_contact;
 pub(crate) mod leadership;
 mod link_probes;
 pub(crate) mod live_nodes;
-pub(crate) mod log_migration;
 pub(crate) mod maintenance;
 pub(crate) mod network;
 pub(crate) mod proposer;

@@ -46,11 +46,6 @@ pub trait Stores: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// See [`Store::move_partitions_to_journal`]. The default implementation moves nothing.
-    fn move_partition_logs(&self) -> BoxFuture<'_, io::Result<()>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
-
     /// Returns the file that stores the groups' clocks across restarts, if any.
     fn clock_file(&self) -> Option<ClockFile> {
         None
@@ -135,10 +130,6 @@ impl Stores for Store {
 
     fn last_erased_log_id(&self, group: GroupId) -> Result<Option<LogId>, String> {
         Store::last_erased_log_id(self, group).map_err(|e| e.to_string())
-    }
-
-    fn move_partition_logs(&self) -> BoxFuture<'_, io::Result<()>> {
-        Box::pin(self.move_partitions_to_journal())
     }
 
     fn clock_file(&self) -> Option<ClockFile> {
@@ -257,8 +248,6 @@ pub(crate) trait StartRaft: Send + Sync + 'static {
 
     fn last_erased_of(&self, group: GroupId) -> Result<Option<LogId>, String>;
 
-    async fn move_logs(&self) -> io::Result<()>;
-
     fn file_for_clocks(&self) -> Option<ClockFile>;
 
     fn disk_status(&self) -> DiskStatus;
@@ -289,10 +278,6 @@ impl<S: Stores> StartRaft for S {
 
     fn last_erased_of(&self, group: GroupId) -> Result<Option<LogId>, String> {
         self.last_erased_log_id(group)
-    }
-
-    async fn move_logs(&self) -> io::Result<()> {
-        self.move_partition_logs().await
     }
 
     fn file_for_clocks(&self) -> Option<ClockFile> {

@@ -25,12 +25,6 @@ use std::{
 
 const READ_BUFFER_BYTES: usize = 1 << 20;
 
-/// Returns true if the data directory contains the journal's directory or its witness.
-pub(crate) fn exists(directory: &DataDirectory) -> bool {
-    let folder = SegmentDirectory::new(directory.path(), directory.id());
-    folder.path.exists() || folder.witness_path().exists()
-}
-
 /// Replays and verifies the journal, or creates it if it does not exist. Blocks on disk I/O.
 pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Appender, StoreError> {
     let folder = SegmentDirectory::new(directory.path(), directory.id());
@@ -39,7 +33,9 @@ pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Ap
     let numbers = folder.list().map_err(io)?;
     let witness = match Witness::open(&folder.witness_path(), directory.id())? {
         Some(witness) => witness,
-        None if numbers.is_empty() => Witness::create(&folder.witness_path(), directory.id())?,
+        None if numbers.is_empty() && !directory.has_partition_journal() => {
+            Witness::create(&folder.witness_path(), directory.id())?
+        }
         None => return Err(StoreError::Witness { path: folder.witness_path(), reason: "it is missing".to_owned() }),
     };
 

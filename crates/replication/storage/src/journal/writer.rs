@@ -8,8 +8,8 @@ use crate::{
     error::CorruptLog,
     journal::{appender::Appender, index::Index, record::RecordKey},
     log::{
-        queue::{BACKGROUND_WRITE_DELAY, MoveStep, Queue, WriteOp, WriteOpKind, WriteWaiter},
-        record::{EncodedEntry, LogMetadata},
+        queue::{BACKGROUND_WRITE_DELAY, Queue, WriteOp, WriteOpKind, WriteWaiter},
+        record::EncodedEntry,
         writer::SharedState,
     },
     raft_types::Entry,
@@ -205,11 +205,6 @@ impl Writer {
         let mut records = Vec::new();
         for op in &mut self.staged {
             let group = op.group.id;
-            if let WriteOpKind::Move { step: MoveStep::Copy(entries), .. } = &mut op.kind {
-                push_entries(&mut records, group, std::mem::take(entries));
-                continue;
-            }
-
             let metadata = self.appender.metadata_mut(group);
             match &mut op.kind {
                 WriteOpKind::Append { entries, last, .. } => {
@@ -227,11 +222,6 @@ impl Writer {
                 WriteOpKind::Vote { vote, .. } => metadata.vote = Some(*vote),
                 WriteOpKind::Truncate { after, .. } => metadata.extent.truncate_after(*after),
                 WriteOpKind::Erase { .. } => metadata.erase(),
-                // Each store counts its own revisions.
-                WriteOpKind::Move { step: MoveStep::Switch(moved), .. } => {
-                    *metadata = LogMetadata { revision: metadata.revision, ..**moved };
-                }
-                WriteOpKind::Move { .. } => {}
                 WriteOpKind::Purge { upto } => metadata.extent.purge(*upto),
                 WriteOpKind::Committed { committed } => metadata.committed = *committed,
             }

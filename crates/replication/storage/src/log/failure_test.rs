@@ -51,7 +51,7 @@ fn open(path: &std::path::Path) -> (Store, Arc<AtomicBool>) {
 async fn a_failed_sync_is_final_even_if_the_next_one_would_succeed() {
     let place = tempfile::tempdir().unwrap();
     let (store, fails) = open(place.path());
-    let (mut log, _) = store.group(GroupId(1)).unwrap();
+    let (mut log, _) = store.group(GroupId::CLUSTER).unwrap();
     let (mut other, _) = store.group(GroupId(2)).unwrap();
     append(&mut log, 0).await.unwrap();
     assert_eq!(store.health(), Ok(()));
@@ -89,12 +89,14 @@ async fn a_failed_sync_is_reported_to_every_waiter() {
     let directory = DataDirectory::open(place.path()).unwrap();
     let store = Store::open_with(&directory, StoreConfig::default(), Some(sync)).unwrap();
     let mut waiting = tokio::task::JoinSet::new();
-    for group in 0..4 {
-        let (mut log, _) = store.group(GroupId(group)).unwrap();
-        waiting.spawn(async move { append(&mut log, 0).await });
+    let (mut log, _) = store.group(GroupId::CLUSTER).unwrap();
+    for index in 0..4 {
+        let (sender, receiver) = TypeConfig::oneshot();
+        log.append([entry(index)], IOFlushed::signal(sender)).await.unwrap();
+        waiting.spawn(async move { receiver.await.map_err(io::Error::other)? });
     }
 
-    let (mut voter, _) = store.group(GroupId(5)).unwrap();
+    let mut voter = log.clone();
     waiting.spawn(async move { voter.save_vote(&Vote::new(1, 1)).await });
 
     // The first commit stands at its sync; whoever is not in it waits in the queue.
@@ -109,7 +111,7 @@ async fn a_panicking_writer_fails_the_store() {
     let directory = DataDirectory::open(place.path()).unwrap();
     let sync = Box::new(|| -> io::Result<()> { std::panic::panic_any("a bug") });
     let store = Store::open_with(&directory, StoreConfig::default(), Some(sync)).unwrap();
-    let (mut log, _) = store.group(GroupId(1)).unwrap();
+    let (mut log, _) = store.group(GroupId::CLUSTER).unwrap();
     assert!(append(&mut log, 0).await.is_err());
     assert!(store.health().unwrap_err().contains("panicked"));
 }
@@ -123,7 +125,7 @@ async fn a_full_disk_and_an_exceeded_quota_allow_a_restart_and_other_errors_do_n
         let directory = DataDirectory::open(place.path()).unwrap();
         let sync = Box::new(move || Err(errno.into()));
         let store = Store::open_with(&directory, StoreConfig::default(), Some(sync)).unwrap();
-        let (mut log, _) = store.group(GroupId(1)).unwrap();
+        let (mut log, _) = store.group(GroupId::CLUSTER).unwrap();
 
         assert!(!store.has_free_space_again());
         assert!(append(&mut log, 0).await.is_err());

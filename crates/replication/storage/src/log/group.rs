@@ -20,7 +20,7 @@ pub(crate) struct GroupLog {
     /// The highest term of any vote that this node has started to save. See
     /// [`LogStore::saved_term`](crate::LogStore::saved_term).
     saved_term: AtomicU64,
-    /// The group's sled tree, or `None` if the log has started in the journal or the store is closed. Closing clears it,
+    /// The group's sled tree, or `None` if the log is in the journal or the store is closed. Closing clears it,
     /// so that remaining log handles do not keep the database open.
     tree: RwLock<Option<sled::Tree>>,
     view: Mutex<LogView>,
@@ -52,8 +52,6 @@ pub(crate) struct WriterState {
     /// The indexes of purged entries that still have to be deleted from the sled tree. A purge is added here only after
     /// the tree's log metadata records it. Otherwise, a crash could leave a log whose first entries are missing.
     pub(crate) pending_deletion: Option<Range<u64>>,
-    /// True if the sled tree records that the log has moved to the journal.
-    pub(crate) is_retired: bool,
 }
 
 impl WriterState {
@@ -80,14 +78,8 @@ impl GroupLog {
             saved_term: AtomicU64::new(metadata.vote.map_or(0, |vote| vote.leader_id.term)),
             tree: RwLock::new(tree),
             view: Mutex::new(LogView::new(metadata, cache)),
-            writer_state: Mutex::new(WriterState { metadata, pending_deletion, is_retired: false }),
+            writer_state: Mutex::new(WriterState { metadata, pending_deletion }),
         }
-    }
-
-    /// Replaces what was recovered from sled with the log that the journal holds. Call it before the log is used.
-    pub(crate) fn replace_view(&self, metadata: LogMetadata, cache: EntryCache) {
-        self.raise_saved_term(metadata.vote.map_or(0, |vote| vote.leader_id.term));
-        *self.view() = LogView::new(metadata, cache);
     }
 
     pub(crate) fn raise_saved_term(&self, term: u64) {

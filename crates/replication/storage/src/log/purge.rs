@@ -12,7 +12,7 @@ use crate::{
         record::{entry_key, parse_entry_key},
     },
 };
-use std::{collections::VecDeque, io, sync::Arc};
+use std::{io, sync::Arc};
 
 /// The maximum number of sled values that are deleted in one batch after a log purge.
 pub(crate) const PURGE_STEP: usize = 512;
@@ -21,24 +21,25 @@ pub(crate) const PURGE_STEP: usize = 512;
 /// deletion catches up with writing.
 const VALUES_PER_ENTRY: u64 = 2;
 
-/// Tracks the groups that have purged entries to delete from sled, and how many values may currently be deleted.
-#[derive(Default)]
+/// Tracks the log that has purged entries to delete from sled, and how many values may currently be deleted.
 pub(crate) struct Purger {
-    /// A round-robin queue that contains each group at most once.
-    groups: VecDeque<Arc<GroupLog>>,
+    group: Option<Arc<GroupLog>>,
     credit: u64,
 }
 
 impl Purger {
-    /// Registers a group that has purged entries to delete.
+    /// `group` is the recovered log, which may have purged entries left.
+    pub(crate) fn new(group: Option<Arc<GroupLog>>) -> Self {
+        Purger { group, credit: 0 }
+    }
+
+    /// Registers the log after a purge.
     pub(crate) fn add(&mut self, group: &Arc<GroupLog>) {
-        if !self.groups.iter().any(|known| Arc::ptr_eq(known, group)) {
-            self.groups.push_back(Arc::clone(group));
-        }
+        self.group = Some(Arc::clone(group));
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        !self.groups.is_empty()
+        self.group.is_some()
     }
 
     /// Allows more purged values to be deleted, in proportion to the number of log entries written.
@@ -71,7 +72,7 @@ impl Purger {
     }
 
     fn step(&mut self) -> io::Result<u64> {
-        let Some(group) = self.groups.pop_front() else { return Ok(0) };
+        let Some(group) = self.group.take() else { return Ok(0) };
         let Some(leftover) = group.writer_state().pending_deletion.clone() else { return Ok(0) };
 
         let tree = group.tree().ok_or_else(|| io::Error::other("the store is closed"))?;
@@ -92,7 +93,7 @@ impl Purger {
 
         group.writer_state().pending_deletion = next.map(|next| next..leftover.end);
         if next.is_some() {
-            self.groups.push_back(group);
+            self.group = Some(group);
         }
 
         Ok(removed as u64)

@@ -1,10 +1,7 @@
 //! The bounded queue between the groups' handles and the writer thread.
 
 use crate::{
-    log::{
-        group::GroupLog,
-        record::{EncodedEntry, LogMetadata},
-    },
+    log::{group::GroupLog, record::EncodedEntry},
     raft_types::{LogId, TypeConfig, Vote},
 };
 use bytes::Bytes;
@@ -85,29 +82,12 @@ pub(crate) enum WriteOpKind {
     Erase {
         done: CompletionSender,
     },
-    /// One step of the log's move from sled to the journal.
-    Move {
-        step: MoveStep,
-        done: CompletionSender,
-    },
     Purge {
         upto: LogId,
     },
     Committed {
         committed: Option<LogId>,
     },
-}
-
-/// The writes that move a log from sled to the journal, in order of their first use.
-pub(crate) enum MoveStep {
-    /// Stores entries in the journal, without log metadata. Recovery does not see them as a log yet.
-    Copy(Vec<EncodedEntry>),
-    /// Completes the group's earlier writes in the same queue.
-    Flush,
-    /// Stores the log metadata in the journal, which holds the log from then on.
-    Switch(Box<LogMetadata>),
-    /// Marks the sled tree as outdated, and purges its entries.
-    Retire,
 }
 
 /// Sends the result of a write to the waiting caller.
@@ -133,7 +113,6 @@ impl WriteWaiter {
             WriteOpKind::Vote { done, .. }
             | WriteOpKind::Truncate { done, .. }
             | WriteOpKind::Excerpts { done, .. }
-            | WriteOpKind::Move { done, .. }
             | WriteOpKind::Erase { done } => Some(WriteWaiter::Other(done)),
             WriteOpKind::Purge { .. } | WriteOpKind::Committed { .. } => None,
         }

@@ -49,15 +49,9 @@ pub(crate) fn recover(
     let mut cache = EntryCache::new(cache_bytes);
 
     let mut leftover = None;
-    let mut is_retired = false;
     for item in tree.iter() {
         let (key, value) = item.map_err(database)?;
-        if key.as_ref() == METADATA_KEY {
-            continue;
-        }
-
-        if key.as_ref() == RETIRED_KEY {
-            is_retired = true;
+        if key.as_ref() == METADATA_KEY || key.as_ref() == RETIRED_KEY {
             continue;
         }
 
@@ -84,9 +78,7 @@ pub(crate) fn recover(
     cache.finish_recovery(extent.end());
 
     let leftover = leftover.zip(extent.purged).map(|(from, purged)| from..purged.index.saturating_add(1));
-    let log = GroupLog::new(id, Some(tree), mark, leftover, cache);
-    log.writer_state().is_retired = is_retired;
-    Ok(log)
+    Ok(GroupLog::new(id, Some(tree), mark, leftover, cache))
 }
 
 /// Verifies that log entries are consecutive and that the previous term stored with each entry matches its predecessor.

@@ -15,7 +15,7 @@ use openraft::{
 use rollcall_types::GroupId;
 use std::path::Path;
 
-const GROUP: GroupId = GroupId(4);
+const GROUP: GroupId = GroupId::CLUSTER;
 
 fn entry(term: u64, index: u64) -> Entry {
     let payload = EntryPayload::Normal(LogPayload::from(vec![index as u8; 20]));
@@ -50,13 +50,13 @@ async fn refusal_after(change: impl FnOnce(&sled::Tree)) -> String {
 fn tamper(path: &Path, change: impl FnOnce(&sled::Tree)) {
     // The store that was dropped lets go of its lock a moment later.
     let database = crate::store::open_database(&path.join("db"), &StoreConfig::default()).unwrap();
-    let tree = database.open_tree("group-4").unwrap();
+    let tree = database.open_tree("group-0").unwrap();
     change(&tree);
     database.flush().unwrap();
 }
 
 fn assert_says(refusal: &str, parts: &[&str]) {
-    assert!(refusal.starts_with("the log of partition-3 is damaged"), "{refusal}");
+    assert!(refusal.starts_with("the log of cluster is damaged"), "{refusal}");
     for part in parts {
         assert!(refusal.contains(part), "{refusal}");
     }

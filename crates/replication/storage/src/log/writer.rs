@@ -1,10 +1,10 @@
-//! The writer thread for all groups stored in sled. It builds one batch per group from the queued writes, flushes and
-//! syncs once, writes the witness, and then notifies the waiting callers.
+//! The writer thread for the cluster group's log in sled. It builds one batch from the queued writes, flushes and syncs
+//! once, writes the witness, and then notifies the waiting callers.
 //!
-//! A group's writes are applied in queue order. Each batch includes the group's log metadata, so votes, appends,
-//! truncations and purges that are dequeued together become durable atomically.
+//! The writes are applied in queue order. Each batch includes the log metadata, so votes, appends, truncations and
+//! purges that are dequeued together become durable atomically.
 //!
-//! The witness is a separate file that records the revision (batch sequence number) of each group's last commit. At
+//! The witness is a separate file that records the revision (batch sequence number) of the last commit. At
 //! startup it reveals whether the database has lost an acknowledged write. The crash points and mutants in this file
 //! are compiled only into test builds: a test can crash the process at a crash point, and a mutant is an injected bug.
 
@@ -15,21 +15,16 @@ use crate::{
     log::{
         group::GroupLog,
         purge::Purger,
-        queue::{BACKGROUND_WRITE_DELAY, DequeuedBatch, MoveStep, Queue, WriteOp, WriteOpKind, WriteWaiter},
-        record::{EntryKey, METADATA_KEY, RETIRED_KEY, entry_key, parse_entry_key},
+        queue::{BACKGROUND_WRITE_DELAY, DequeuedBatch, Queue, WriteOp, WriteOpKind, WriteWaiter},
+        record::{EntryKey, METADATA_KEY, entry_key, parse_entry_key},
         witness::Witness,
     },
     metrics::Metrics,
     writes_in_progress::{WriterThread, WritesInProgress},
 };
 use rollcall_types::GroupId;
-use sled::{
-    Transactional as _,
-    transaction::{TransactionError, TransactionResult},
-};
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
@@ -88,7 +83,7 @@ pub(crate) struct Writer {
 /// Writes that have been dequeued but are not yet durable.
 #[derive(Default)]
 struct StagedWrites {
-    groups: BTreeMap<GroupId, StagedGroup>,
+    group: Option<StagedGroup>,
     waiters: Vec<WriteWaiter>,
     permits: Vec<OwnedSemaphorePermit>,
     entries: u64,
@@ -203,7 +198,7 @@ impl Writer {
         }
 
         let overdue = staged.first_background_write_at.is_some_and(|since| since.elapsed() >= BACKGROUND_WRITE_DELAY);
-        if staged.has_waiter || overdue || (closing && !staged.groups.is_empty()) {
+        if staged.has_waiter || overdue || (closing && staged.group.is_some()) {
             self.commit(staged)?;
         }
 
@@ -222,7 +217,7 @@ impl Writer {
         let WriteOp { group, kind, permit } = op;
         staged.permits.push(permit);
 
-        let staged_group = staged.groups.entry(group.id).or_insert_with(|| StagedGroup {
+        let staged_group = staged.group.get_or_insert_with(|| StagedGroup {
             group: Arc::clone(&group),
             values: BTreeMap::new(),
             durable_end: None,
@@ -270,27 +265,8 @@ impl Writer {
                 staged_group.durable_end = None;
                 staged_group.remove_from(0)?;
             }
-            WriteOpKind::Move { step: MoveStep::Flush, done } => staged.waiters.push(WriteWaiter::Other(done)),
-            WriteOpKind::Move { step: MoveStep::Retire, done } => {
-                staged.waiters.push(WriteWaiter::Other(done));
-
-                // The marker goes first, so that no crash leaves a purged log that looks current.
-                let marked = staged_group.tree()?.insert(RETIRED_KEY, Vec::<u8>::new());
-                marked.map_err(|error| disk_error("writing to the database", &error))?;
-
-                if let Some(last) = metadata.extent.last
-                    && metadata.extent.first <= last.index
-                {
-                    staged_group.purge_from.get_or_insert(metadata.extent.first);
-                    metadata.extent.purge(last);
-                }
-
-                writer_state.is_retired = true;
-            }
-            // Only the journal supports these kinds of write.
-            WriteOpKind::Excerpts { done, .. } | WriteOpKind::Move { done, .. } => {
-                drop(done.send(Err(io::ErrorKind::Unsupported.into())))
-            }
+            // Only the journal supports this kind of write.
+            WriteOpKind::Excerpts { done, .. } => drop(done.send(Err(io::ErrorKind::Unsupported.into()))),
             WriteOpKind::Purge { upto } => {
                 staged_group.purge_from.get_or_insert(metadata.extent.first);
                 metadata.extent.purge(upto);
@@ -305,8 +281,11 @@ impl Writer {
     fn commit(&mut self, staged: &mut StagedWrites) -> io::Result<()> {
         let started_at = Instant::now();
 
-        let revisions = self.write_and_sync(staged)?;
-        self.write_witness(revisions)?;
+        if let Some(staged_group) = &mut staged.group {
+            let revision = self.write_and_sync(staged_group)?;
+            self.write_witness(staged_group.group.id, revision)?;
+            staged_group.update_readers_view();
+        }
 
         let staged = std::mem::take(staged);
         let metrics = &self.shared.metrics;
@@ -315,10 +294,6 @@ impl Writer {
         metrics.commit_entries.record(staged.entries as f64);
         metrics.commit_bytes.record(staged.bytes as f64);
         self.shared.commits.fetch_add(1, Ordering::Relaxed);
-
-        for staged_group in staged.groups.values() {
-            staged_group.update_readers_view();
-        }
 
         for waiter in staged.waiters {
             waiter.complete(Ok(()));
@@ -329,15 +304,15 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the staged changes to sled, flushes sled's buffers to the file, and syncs the file. Returns each group's
-    /// new revision.
-    fn write_and_sync(&mut self, staged: &mut StagedWrites) -> io::Result<Vec<(GroupId, u64)>> {
+    /// Writes the staged changes to sled, flushes sled's buffers to the file, and syncs the file. Returns the new
+    /// revision.
+    fn write_and_sync(&mut self, staged: &mut StagedGroup) -> io::Result<u64> {
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("before_append");
         #[cfg(feature = "mutants")]
-        let has_vote = staged.groups.values().any(|staged_group| staged_group.has_vote);
+        let has_vote = staged.has_vote;
 
-        let revisions = self.write_to_sled(staged)?;
+        let revision = self.write_to_sled(staged)?;
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("appended");
 
@@ -363,13 +338,13 @@ impl Writer {
             rollcall_contracts::crash_points::pass("synced");
         }
 
-        Ok(revisions)
+        Ok(revision)
     }
 
-    /// Records revisions in the witness. Call it only after they are durable. If a sync delay is configured,
+    /// Records a revision in the witness. Call it only after it is durable. If a sync delay is configured,
     /// `sync_witness` syncs the file later.
-    fn write_witness(&mut self, revisions: Vec<(GroupId, u64)>) -> io::Result<()> {
-        self.witness.write(revisions).map_err(|error| disk_error("writing the witness", &error))?;
+    fn write_witness(&mut self, group: GroupId, revision: u64) -> io::Result<()> {
+        self.witness.write([(group, revision)]).map_err(|error| disk_error("writing the witness", &error))?;
 
         if self.shared.config.witness_sync_delay.is_zero() {
             self.witness.sync().map_err(|error| disk_error("syncing the witness", &error))?;
@@ -380,43 +355,28 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the staged changes to sled, atomically for each group. Returns each group's new revision.
-    fn write_to_sled(&mut self, staged: &mut StagedWrites) -> io::Result<Vec<(GroupId, u64)>> {
-        let mut trees = Vec::new();
-        let mut batches = Vec::new();
-        let mut metadata_only = Vec::new();
-        let mut revisions = Vec::with_capacity(staged.groups.len());
-        for staged_group in staged.groups.values_mut() {
-            let (metadata, revision) = staged_group.next_metadata()?;
-            revisions.push((staged_group.group.id, revision));
-            if staged_group.values.is_empty() {
-                metadata_only.push((staged_group.tree()?, metadata));
-            } else {
-                trees.push(staged_group.tree()?);
-                batches.push(staged_group.build_batch(metadata));
-            }
-        }
+    /// Writes the staged changes to sled atomically. Returns the new revision.
+    fn write_to_sled(&mut self, staged: &mut StagedGroup) -> io::Result<u64> {
+        let (metadata, revision) = staged.next_metadata()?;
+        let tree = staged.tree()?;
 
-        let write_error = |error: sled::Error| disk_error("writing to the database", &error);
-        apply_batches(&trees, batches).map_err(write_error)?;
-
-        // A group that changes only its metadata needs no batch, because one insert is atomic by itself. sled starts a
-        // new disk write for a batch, so an insert before the batches would cost a disk write of its own.
-        for (tree, metadata) in metadata_only {
-            tree.insert(METADATA_KEY, metadata).map_err(write_error)?;
-        }
+        // One insert is atomic by itself, and a batch costs sled two extra disk writes.
+        let written = if staged.values.is_empty() {
+            tree.insert(METADATA_KEY, metadata).map(drop)
+        } else {
+            tree.apply_batch(staged.build_batch(metadata))
+        };
+        written.map_err(|error| disk_error("writing to the database", &error))?;
 
         // A purge only changes the metadata. The purger deletes the entries later.
-        for staged_group in staged.groups.values() {
-            if let Some(from) = staged_group.purge_from {
-                let mut writer_state = staged_group.group.writer_state();
-                let extent = writer_state.metadata.extent;
-                writer_state.schedule_deletion(from, extent);
-                self.purger.add(&staged_group.group);
-            }
+        if let Some(from) = staged.purge_from {
+            let mut writer_state = staged.group.writer_state();
+            let extent = writer_state.metadata.extent;
+            writer_state.schedule_deletion(from, extent);
+            self.purger.add(&staged.group);
         }
 
-        Ok(revisions)
+        Ok(revision)
     }
 
     /// Syncs the witness if the sync is due. This runs after the callers have been notified.
@@ -435,27 +395,6 @@ impl Writer {
 
         Ok(())
     }
-}
-
-/// Applies each batch to the tree at the same position. Every atomic operation costs sled two extra disk writes, so
-/// several batches share one transaction. A single batch is applied directly, because a transaction reads every key
-/// before it writes that key.
-fn apply_batches(trees: &[sled::Tree], batches: Vec<sled::Batch>) -> sled::Result<()> {
-    if trees.len() <= 1 {
-        return trees.iter().zip(batches).try_for_each(|(tree, batch)| tree.apply_batch(batch));
-    }
-
-    let applied: TransactionResult<(), Infallible> = trees.transaction(|trees| {
-        for (tree, batch) in trees.iter().zip(&batches) {
-            tree.apply_batch(batch)?;
-        }
-        Ok(())
-    });
-
-    applied.map_err(|error| match error {
-        TransactionError::Storage(error) => error,
-        TransactionError::Abort(never) => match never {},
-    })
 }
 
 impl StagedGroup {

@@ -36,9 +36,8 @@ impl Store {
     pub async fn erase(&self, id: GroupId) -> io::Result<bool> {
         let (log, snapshots) = {
             let mut open = self.state.lock();
-            let Some(log) = self.log(&mut open, id) else { return Ok(false) };
-            let snapshots = open.groups.get_mut(&id).and_then(|(_, snapshots)| snapshots.take());
-            (log, snapshots)
+            let Some((log, snapshots)) = open.groups.get_mut(&id) else { return Ok(false) };
+            (self.handle_of(log), snapshots.take())
         };
 
         let last = log.group.view().extent.last;
@@ -87,7 +86,6 @@ impl Store {
 
 impl LogStore {
     async fn erase(&self) -> io::Result<()> {
-        let _engine = self.engine.gate.read().await;
         let permit = self.reserve_capacity(0).await?;
         let (done, waiting) = oneshot::channel();
         {

@@ -20,7 +20,8 @@ use std::{
 };
 use tempfile::TempDir;
 
-const GROUP: GroupId = GroupId(1);
+const GROUP: GroupId = GroupId::CLUSTER;
+const OTHER: GroupId = GroupId(1);
 
 /// How long one opening may take before it counts as hanging.
 const OPEN_DEADLINE: Duration = Duration::from_secs(60);
@@ -64,7 +65,7 @@ fn scene(killed: bool) -> Scene {
 
         let mut store = Store::open(&directory, StoreConfig::default()).unwrap();
         {
-            let (mut other, _) = store.group(GroupId::CLUSTER).unwrap();
+            let (mut other, _) = store.group(OTHER).unwrap();
             append(&mut other, entries(1, 0..12)).await.unwrap();
 
             let (mut log, snapshots) = store.group(GROUP).unwrap();
@@ -113,7 +114,7 @@ async fn answer(path: &Path) -> Result<(), Box<dyn Error>> {
 
     let store = Store::open(&directory, StoreConfig { group_cache_bytes: 0, ..StoreConfig::default() })?;
     let (mut log, snapshots) = store.group(GROUP)?;
-    let (mut other, _) = store.group(GroupId::CLUSTER)?;
+    let (mut other, _) = store.group(OTHER)?;
 
     let mut expected = entries(1, 6..16);
     expected.extend(entries(2, 16..25));
@@ -312,8 +313,8 @@ fn multi_segment_corruption_never_returns_wrong_data() {
 #[test]
 fn small_file_corruption_never_returns_wrong_data() {
     let scene = scene(false);
-    let snapshot = fs::read_dir(scene.after.join("snapshots/group-1")).unwrap().next().unwrap().unwrap().file_name();
-    let snapshot = format!("snapshots/group-1/{}", snapshot.to_str().unwrap());
+    let snapshot = fs::read_dir(scene.after.join("snapshots/group-0")).unwrap().next().unwrap().unwrap().file_name();
+    let snapshot = format!("snapshots/group-0/{}", snapshot.to_str().unwrap());
     for (file, step) in [("header", 1), (snapshot.as_str(), 3), ("db/conf", 3)] {
         let (refused, right) = scene.sweep(Path::new(file), (0..scene.length(file)).step_by(step));
         println!("{file}: {refused} refused, {right} right");
@@ -365,7 +366,7 @@ fn a_tail_lost_without_a_trace_is_noticed_and_named() {
     copy_directory(&scene.before.join("db"), &copy.join("db"));
 
     let refusal = runtime().block_on(answer(&copy)).unwrap_err().to_string();
-    assert!(refusal.contains("the log of partition-0 is damaged"), "{refusal}");
+    assert!(refusal.contains("the log of cluster is damaged"), "{refusal}");
     assert!(refusal.contains("was acknowledged"), "{refusal}");
 
     // It stays refused.

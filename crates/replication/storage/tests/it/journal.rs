@@ -18,12 +18,10 @@ fn journal_bytes(path: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn a_small_journal_is_created_with_the_first_inbox_group() {
+async fn the_journal_of_a_new_store_is_small() {
     let place = fast_directory();
     let store = open(place.path());
     append(&mut store.group(GroupId(1)).unwrap().0, entries(1, 0..3)).await.unwrap();
-    assert!(!place.path().join("journal").exists() && !place.path().join("journal-witness").exists());
-
     append(&mut store.group(GROUP).unwrap().0, entries(1, 0..5)).await.unwrap();
     assert!((1..256 << 10).contains(&journal_bytes(place.path())));
 

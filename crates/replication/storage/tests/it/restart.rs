@@ -8,7 +8,8 @@ use rollcall_storage::{DataDirectory, Entry, SnapshotError, Store, StoreConfig, 
 use rollcall_types::GroupId;
 use std::{fs, time::Duration};
 
-const GROUP: GroupId = GroupId(1);
+const GROUP: GroupId = GroupId::CLUSTER;
+const OTHER: GroupId = GroupId(1);
 
 /// Memory for no entry that is durable: what is read comes from the database.
 fn without_cache() -> StoreConfig {
@@ -30,14 +31,14 @@ async fn a_restart_reads_back_log_vote_committed_position_purge_and_snapshot() {
         log.truncate_after(Some(log_id(3, 19))).await.unwrap();
         append(&mut log, vec![entry(4, 20)]).await.unwrap();
 
-        let (mut other, _) = store.group(GroupId::CLUSTER).unwrap();
+        let (mut other, _) = store.group(OTHER).unwrap();
         append(&mut other, entries(1, 0..3)).await.unwrap();
     }
 
     let strict = StoreConfig { witness_sync_delay: Duration::ZERO, ..StoreConfig::default() };
     for config in [StoreConfig::default(), without_cache(), strict] {
         let store = open_with(place.path(), config);
-        assert_eq!(store.groups(), [GroupId::CLUSTER, GROUP]);
+        assert_eq!(store.groups(), [GROUP, OTHER]);
 
         let (mut log, snapshots) = store.group(GROUP).unwrap();
         let mut expected = entries(3, 8..=19);
@@ -51,7 +52,7 @@ async fn a_restart_reads_back_log_vote_committed_position_purge_and_snapshot() {
         assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(log_id(3, 7)), Some(log_id(4, 20))));
         assert_eq!(snapshots.load().await.unwrap(), Some((snapshot_meta(3, 12), b"state".to_vec())));
 
-        let (mut other, _) = store.group(GroupId::CLUSTER).unwrap();
+        let (mut other, _) = store.group(OTHER).unwrap();
         assert_eq!(read_all(&mut other).await.unwrap(), entries(1, 0..3));
 
         log.save_vote(&vote(3, 2)).await.unwrap();
@@ -266,7 +267,7 @@ async fn an_append_that_leaves_a_hole_is_refused_and_changes_nothing() {
     append(&mut log, entries(1, 0..3)).await.unwrap();
 
     let refusal = append(&mut log, vec![entry(1, 4)]).await.unwrap_err().to_string();
-    assert!(refusal.contains("the log of partition-0 continues at 3"), "{refusal}");
+    assert!(refusal.contains("the log of cluster continues at 3"), "{refusal}");
 
     append(&mut log, vec![entry(1, 3)]).await.unwrap();
     assert_eq!(read_all(&mut log).await.unwrap(), entries(1, 0..4));
@@ -276,7 +277,7 @@ async fn an_append_that_leaves_a_hole_is_refused_and_changes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_newest_snapshot_is_kept_and_leftovers_go() {
     let place = tempfile::tempdir().unwrap();
-    let files = place.path().join("snapshots/group-1");
+    let files = place.path().join("snapshots/group-0");
     let count = || fs::read_dir(&files).unwrap().count();
     {
         let store = open(place.path());
@@ -387,7 +388,7 @@ async fn the_snapshot_that_a_start_has_loaded_is_not_written_again() {
     use std::os::unix::fs::MetadataExt as _;
 
     let place = tempfile::tempdir().unwrap();
-    let files = place.path().join("snapshots/group-1");
+    let files = place.path().join("snapshots/group-0");
     let inode = || fs::read_dir(&files).unwrap().next().unwrap().unwrap().metadata().unwrap().ino();
     open(place.path()).group(GROUP).unwrap().1.save(snapshot_meta(1, 5), vec![1; 100]).await.unwrap();
 

@@ -10,7 +10,7 @@ use std::{
 };
 use tempfile::TempDir;
 
-const PARTITION: GroupId = GroupId(1);
+const CLUSTER: GroupId = GroupId::CLUSTER;
 const INBOXES: GroupId = GroupId(100_000);
 const ENTRIES: u64 = 20;
 
@@ -19,7 +19,7 @@ async fn written() -> TempDir {
     let directory = fast_directory();
     let store = open_with(directory.path(), StoreConfig { segment_bytes: 500, ..StoreConfig::default() });
 
-    for group in [PARTITION, INBOXES] {
+    for group in [CLUSTER, INBOXES] {
         let (mut log, snapshots) = store.group(group).unwrap();
         for index in 0..ENTRIES {
             append(&mut log, entries(1, [index])).await.unwrap();
@@ -62,7 +62,7 @@ async fn reading_changes_nothing_and_leaves_no_copy() {
     let before = files(data.path());
 
     let directory = StoppedDirectory::open(data.path(), scratch.path()).unwrap();
-    for group in [PARTITION, INBOXES] {
+    for group in [CLUSTER, INBOXES] {
         assert_eq!(read(&directory, group), (entries(1, 0..ENTRIES), false));
 
         let (meta, content) = directory.replica(group).snapshot(&mut Vec::new()).unwrap().unwrap();
@@ -116,7 +116,7 @@ async fn whichever_file_is_cut_the_result_is_a_prefix_and_a_loss_is_reported() {
         fs::write(&path, &content[..content.len().min(100) / 2]).unwrap();
         let directory = StoppedDirectory::open(data.path(), scratch.path()).unwrap();
 
-        for group in [PARTITION, INBOXES] {
+        for group in [CLUSTER, INBOXES] {
             let (found, has_lost) = read(&directory, group);
             assert_eq!(found, entries(1, 0..found.len() as u64), "{path:?}");
             assert!(has_lost || found.len() as u64 == ENTRIES, "{group} is silently cut after damage to {path:?}");

@@ -97,12 +97,12 @@ impl StoreBuilder<TypeConfig, LogStore, Positions, Guard> for Fresh {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_store_passes_openrafts_suite_from_memory() {
-    Suite::test_all(Fresh { group: GroupId(1), group_cache_bytes: 1 << 20 }).await.unwrap();
+    Suite::test_all(Fresh { group: GroupId::CLUSTER, group_cache_bytes: 1 << 20 }).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_store_passes_openrafts_suite_from_the_database() {
-    Suite::test_all(Fresh { group: GroupId(1), group_cache_bytes: 0 }).await.unwrap();
+    Suite::test_all(Fresh { group: GroupId::CLUSTER, group_cache_bytes: 0 }).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
