@@ -2,7 +2,7 @@
 //! `cluster` crate.
 
 use crate::{
-    messages::{self, Encoding, RaftMessage, Received},
+    messages::{self, RaftMessage},
     payload::PayloadError,
 };
 use bytes::Bytes;
@@ -83,18 +83,18 @@ impl GroupClock {
     }
 
     /// Encodes a Raft message with this clock's reading.
-    pub(crate) fn encode_message(&self, message: &impl RaftMessage, encoding: Encoding) -> Result<Bytes, PayloadError> {
-        messages::encode(message, Some(self.reading()), encoding).map(Bytes::from)
+    pub(crate) fn encode_message(&self, message: &impl RaftMessage) -> Result<Bytes, PayloadError> {
+        messages::encode(message, Some(self.reading())).map(Bytes::from)
     }
 
     /// Decodes a Raft message and merges the sender's clock reading, if the message has one.
-    pub(crate) fn decode_message<T: RaftMessage>(&self, bytes: &[u8]) -> Result<Received<T>, PayloadError> {
+    pub(crate) fn decode_message<T: RaftMessage>(&self, bytes: &[u8]) -> Result<T, PayloadError> {
         let received = messages::decode(bytes)?;
         if let Some(reading) = received.clock {
             self.merge(reading);
         }
 
-        Ok(received)
+        Ok(received.message)
     }
 
     /// Locks the clock. A new leader synchronizes the clock before its first reading, so that no command has an

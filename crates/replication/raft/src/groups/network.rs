@@ -8,7 +8,7 @@
 use crate::{
     clock::GroupClock,
     config::{APPEND_TIMEOUT, APPEND_TIMEOUT_PER_MIB, LINK_CHECK_INTERVAL, LINK_WAIT_TIMEOUT, SNAPSHOT_RETRY_DELAY},
-    messages::{self, AppendReply, Encoding, RaftMessage, SnapshotHeader, compat::PostcardPeers},
+    messages::{self, AppendReply, RaftMessage, SnapshotHeader},
     payload::PayloadError,
 };
 use bytes::Bytes;
@@ -46,7 +46,6 @@ pub(crate) struct OutboundState {
     muted_term: watch::Sender<Option<u64>>,
     /// True while this node cannot write to disk. No append of any term is sent then.
     suspended: AtomicBool,
-    postcard_peers: PostcardPeers,
 }
 
 impl OutboundState {
@@ -144,9 +143,8 @@ impl PeerClient {
         ttl: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
         let response = self.send(kind, lane, request, ttl).await.map_err(|e| self.to_rpc_error(e, what, ttl))?;
-        let response = self.clock.decode_message(&response).map_err(invalid_reply)?;
 
-        Ok(response.message)
+        self.clock.decode_message(&response).map_err(invalid_reply)
     }
 
     /// Sends a request and returns the encoded reply.
@@ -157,24 +155,15 @@ impl PeerClient {
         request: &impl RaftMessage,
         ttl: Duration,
     ) -> Result<Bytes, CallError> {
-        let send = |encoding| async move {
-            let bytes = self.clock.encode_message(request, encoding).map_err(unencodable)?;
-            let ttl = ttl + APPEND_TIMEOUT_PER_MIB * u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);
+        let bytes = self.clock.encode_message(request).map_err(unencodable)?;
+        let ttl = ttl + APPEND_TIMEOUT_PER_MIB * u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);
 
-            self.mesh.call(self.target, kind as u32, self.group.0, lane, bytes, ttl).await
-        };
-
-        self.outbound.postcard_peers.call(self.target, send).await
+        self.mesh.call(self.target, kind as u32, self.group.0, lane, bytes, ttl).await
     }
 
-    async fn send_snapshot(
-        &self,
-        head: &SnapshotHeader,
-        data: SnapshotData,
-        encoding: Encoding,
-    ) -> Result<Bytes, CallError> {
+    async fn send_snapshot(&self, head: &SnapshotHeader, data: SnapshotData) -> Result<Bytes, CallError> {
         // A clock reading would be outdated by the time the data has arrived.
-        let head = messages::encode(head, None, encoding).map_err(unencodable)?;
+        let head = messages::encode(head, None).map_err(unencodable)?;
         let source = SnapshotSource { size: data.size(), reader: data.reader() };
 
         self.mesh.stream_snapshot(self.target, self.group.0, Bytes::from(head), source, SNAPSHOT_SEND_TIMEOUT).await
@@ -304,11 +293,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             last_membership: snapshot.meta.last_membership.clone(),
         };
 
-        let data = snapshot.snapshot;
-        let send = |encoding| self.send_snapshot(&head, data.clone(), encoding);
-        let sending = self.outbound.postcard_peers.call(self.target, send);
         let sending = async {
-            let answer = sending.await;
+            let answer = self.send_snapshot(&head, snapshot.snapshot).await;
             if answer.is_err() {
                 tokio::time::sleep(SNAPSHOT_RETRY_DELAY).await;
             }

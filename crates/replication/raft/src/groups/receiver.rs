@@ -3,7 +3,7 @@
 use crate::{
     clock::boot_time,
     groups::{divergence::contradicts, group::GroupHandle},
-    messages::{self, AppendReply, Encoding, RaftMessage, Received, SnapshotHeader, compat},
+    messages::{self, AppendReply, RaftMessage, SnapshotHeader},
 };
 use bytes::Bytes;
 use openraft::{
@@ -33,8 +33,7 @@ impl GroupHandle {
         self.check_active()?;
         match kind {
             Kind::RaftAppend => {
-                let Received { message: request, encoding, .. } =
-                    self.decode_request::<AppendEntriesRequest<TypeConfig>>(request)?;
+                let request = self.decode_request::<AppendEntriesRequest<TypeConfig>>(request)?;
                 self.contact.record();
 
                 let arrived = Instant::now();
@@ -48,29 +47,27 @@ impl GroupHandle {
                         self.health.record_commit(commit);
                     }
                 }
-                self.encode_response(response, encoding)
+                self.encode_response(response)
             }
             Kind::RaftVote => {
-                let mut request = self.decode_request(request)?;
-                compat::resolve_transfer(&mut request, self.raft.server_metrics().borrow_watched().vote);
+                let request = self.decode_request(request)?;
 
-                self.encode_response(self.raft.vote(self.check_candidate(request.message)?).await, request.encoding)
+                self.encode_response(self.raft.vote(self.check_candidate(request)?).await)
             }
             Kind::RaftPreVote => {
                 let request = self.decode_request::<VoteRequest<TypeConfig>>(request)?;
 
-                self.encode_response(self.raft.pre_vote(self.check_candidate(request.message)?).await, request.encoding)
+                self.encode_response(self.raft.pre_vote(self.check_candidate(request)?).await)
             }
             Kind::RaftTransferLeader => {
-                let Received { message: request, encoding, .. } =
-                    self.decode_request::<TransferLeaderRequest<TypeConfig>>(request)?;
+                let request = self.decode_request::<TransferLeaderRequest<TypeConfig>>(request)?;
 
                 // A leader that hands over because it has failed names no entry for its successor to wait for.
                 if request.last_log_id().is_some() {
                     self.health.record_transfer(request.from_leader().leader_id.term, NodeId(*request.to_node_id()));
                 }
 
-                self.encode_response(self.raft.handle_transfer_leader(request).await, encoding)
+                self.encode_response(self.raft.handle_transfer_leader(request).await)
             }
             other => Err(format!("{other:?} is not a Raft message")),
         }
@@ -116,25 +113,18 @@ impl GroupHandle {
     /// Installs a complete snapshot from a leader. Fails in the same cases as [`Self::receive`].
     pub(crate) async fn receive_snapshot(&self, head: &[u8], data: SnapshotData) -> Result<Bytes, String> {
         self.check_active()?;
-        let Received { message: head, encoding, .. } = self.decode_request::<SnapshotHeader>(head)?;
+        let head = self.decode_request::<SnapshotHeader>(head)?;
         let meta = SnapshotMeta { last_log_id: head.last_log_id, last_membership: head.last_membership };
-        self.encode_response(
-            self.raft.install_full_snapshot(head.vote, Snapshot { meta, snapshot: data }).await,
-            encoding,
-        )
+        self.encode_response(self.raft.install_full_snapshot(head.vote, Snapshot { meta, snapshot: data }).await)
     }
 
-    fn decode_request<T: RaftMessage>(&self, bytes: &[u8]) -> Result<Received<T>, String> {
+    fn decode_request<T: RaftMessage>(&self, bytes: &[u8]) -> Result<T, String> {
         self.clock.decode_message(bytes).map_err(|e| e.to_string())
     }
 
-    fn encode_response<T: RaftMessage, E: std::fmt::Display>(
-        &self,
-        result: Result<T, E>,
-        encoding: Encoding,
-    ) -> Result<Bytes, String> {
+    fn encode_response<T: RaftMessage, E: std::fmt::Display>(&self, result: Result<T, E>) -> Result<Bytes, String> {
         let value = result.map_err(|e| e.to_string())?;
-        self.clock.encode_message(&value, encoding).map_err(|e| e.to_string())
+        self.clock.encode_message(&value).map_err(|e| e.to_string())
     }
 
     fn check_active(&self) -> Result<(), String> {

@@ -1,9 +1,10 @@
 //! The Raft messages between nodes and their encoding: a version byte, followed by a message of `raft.proto`.
 
-pub(crate) mod compat;
 mod protobuf;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use protobuf::RaftMessage;
 
 use crate::payload::{self, PayloadError};
 use openraft::raft::{AppendError, AppendResult};
@@ -13,37 +14,15 @@ use rollcall_storage::{LogId, StoredMembership, TypeConfig, Vote};
 
 const PROTOBUF_VERSION: u8 = 2;
 
-/// How a message is encoded. A reply has the encoding of its request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Encoding {
-    Protobuf,
-    /// The encoding of release 0.5.0; see [`compat`].
-    Postcard,
-}
-
-/// A request or reply of the Raft protocol.
-pub(crate) trait RaftMessage: protobuf::ProtobufForm + compat::PostcardForm + Sync {}
-
-impl<T: protobuf::ProtobufForm + compat::PostcardForm + Sync> RaftMessage for T {}
-
 /// A decoded message.
 #[derive(Debug)]
 pub(crate) struct Received<T> {
     pub(crate) message: T,
     /// The sender's view of the group's cluster time.
     pub(crate) clock: Option<ClockReading>,
-    pub(crate) encoding: Encoding,
 }
 
-pub(crate) fn encode<T: RaftMessage>(
-    message: &T,
-    clock: Option<ClockReading>,
-    encoding: Encoding,
-) -> Result<Vec<u8>, PayloadError> {
-    if encoding == Encoding::Postcard {
-        return compat::encode(message, clock);
-    }
-
+pub(crate) fn encode<T: RaftMessage>(message: &T, clock: Option<ClockReading>) -> Result<Vec<u8>, PayloadError> {
     let message = message.to_protobuf(clock.map(protobuf::encode_clock));
 
     // A buffer that grows would copy the entries again.
@@ -54,17 +33,17 @@ pub(crate) fn encode<T: RaftMessage>(
     Ok(bytes)
 }
 
-/// Decodes either encoding. Each command is copied once, so that a cached entry does not retain the link's buffer.
+/// Each command is copied once, so that a cached entry does not retain the link's buffer.
 pub(crate) fn decode<T: RaftMessage>(bytes: &[u8]) -> Result<Received<T>, PayloadError> {
     let (version, body) = payload::split_version(bytes, PROTOBUF_VERSION)?;
     if version != PROTOBUF_VERSION {
-        return compat::decode(body);
+        return Err(malformed("the sender's release is too old"));
     }
 
     let message = T::Protobuf::decode(body).map_err(malformed)?;
     let (message, clock) = T::from_protobuf(message).map_err(malformed)?;
 
-    Ok(Received { message, clock: clock.map(protobuf::decode_clock), encoding: Encoding::Protobuf })
+    Ok(Received { message, clock: clock.map(protobuf::decode_clock) })
 }
 
 fn malformed(reason: impl ToString) -> PayloadError {

@@ -23,7 +23,8 @@ use std::collections::BTreeSet;
 /// A converted value, or why the message is invalid.
 type Checked<T> = Result<T, &'static str>;
 
-pub(crate) trait ProtobufForm: Sized {
+/// A request or reply of the Raft protocol.
+pub(crate) trait RaftMessage: Sized + Sync {
     type Protobuf: prost::Message + Default;
 
     fn to_protobuf(&self, clock: Option<RaftClock>) -> Self::Protobuf;
@@ -31,7 +32,7 @@ pub(crate) trait ProtobufForm: Sized {
     fn from_protobuf(message: Self::Protobuf) -> Checked<(Self, Option<RaftClock>)>;
 }
 
-impl ProtobufForm for AppendEntriesRequest<TypeConfig> {
+impl RaftMessage for AppendEntriesRequest<TypeConfig> {
     type Protobuf = RaftAppendRequest;
 
     fn to_protobuf(&self, clock: Option<RaftClock>) -> RaftAppendRequest {
@@ -58,7 +59,7 @@ impl ProtobufForm for AppendEntriesRequest<TypeConfig> {
     }
 }
 
-impl ProtobufForm for AppendReply {
+impl RaftMessage for AppendReply {
     type Protobuf = RaftAppendReply;
 
     fn to_protobuf(&self, clock: Option<RaftClock>) -> RaftAppendReply {
@@ -82,7 +83,7 @@ impl ProtobufForm for AppendReply {
     }
 }
 
-impl ProtobufForm for VoteRequest<TypeConfig> {
+impl RaftMessage for VoteRequest<TypeConfig> {
     type Protobuf = RaftVoteRequest;
 
     fn to_protobuf(&self, clock: Option<RaftClock>) -> RaftVoteRequest {
@@ -107,7 +108,7 @@ impl ProtobufForm for VoteRequest<TypeConfig> {
     }
 }
 
-impl ProtobufForm for VoteResponse<TypeConfig> {
+impl RaftMessage for VoteResponse<TypeConfig> {
     type Protobuf = RaftVoteReply;
 
     fn to_protobuf(&self, clock: Option<RaftClock>) -> RaftVoteReply {
@@ -128,7 +129,7 @@ impl ProtobufForm for VoteResponse<TypeConfig> {
     }
 }
 
-impl ProtobufForm for TransferLeaderRequest<TypeConfig> {
+impl RaftMessage for TransferLeaderRequest<TypeConfig> {
     type Protobuf = RaftTransferRequest;
 
     fn to_protobuf(&self, clock: Option<RaftClock>) -> RaftTransferRequest {
@@ -148,7 +149,7 @@ impl ProtobufForm for TransferLeaderRequest<TypeConfig> {
     }
 }
 
-impl ProtobufForm for TransferLeaderResponse<TypeConfig> {
+impl RaftMessage for TransferLeaderResponse<TypeConfig> {
     type Protobuf = RaftTransferReply;
 
     fn to_protobuf(&self, clock: Option<RaftClock>) -> RaftTransferReply {
@@ -183,7 +184,7 @@ impl ProtobufForm for TransferLeaderResponse<TypeConfig> {
     }
 }
 
-impl ProtobufForm for SnapshotHeader {
+impl RaftMessage for SnapshotHeader {
     type Protobuf = RaftSnapshotRequest;
 
     fn to_protobuf(&self, clock: Option<RaftClock>) -> RaftSnapshotRequest {
@@ -208,7 +209,7 @@ impl ProtobufForm for SnapshotHeader {
     }
 }
 
-impl ProtobufForm for SnapshotResponse<TypeConfig> {
+impl RaftMessage for SnapshotResponse<TypeConfig> {
     type Protobuf = RaftSnapshotReply;
 
     fn to_protobuf(&self, clock: Option<RaftClock>) -> RaftSnapshotReply {
