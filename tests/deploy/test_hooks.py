@@ -148,29 +148,29 @@ class Leaving(unittest.TestCase):
 class Release(unittest.TestCase):
     """The preflight stops a rolling upgrade that the new pods would refuse."""
 
-    def check(self, *answers, version="0.6.0"):
+    def check(self, *answers, version="0.7.0"):
         container = Rendered(upgrade=True).job("check-release")["spec"]["template"]["spec"]["containers"][0]
-        given = {"--version": [f"rollcall {version}\n"], "revocation-lists": [(1, answer) for answer in answers]}
+        given = {"--version": [f"rollcall {version}\n"], "replicas": [(int(answer != "dry run"), answer) for answer in answers]}
         return Run(container, **given)
 
     def test_an_old_cluster_fails_with_both_ways_forward(self):
         for answer, cause in (
-            ("rollcall: 404: no such path", "a release before 0.5.0"),
+            ("rollcall: 404: no such path", "a release before 0.6.0"),
             ("rollcall: 409: a node runs an older release that does not support this change", "not finished"),
         ):
             run = self.check(UNREACHED, answer)
             self.assertEqual(run.code, 1, run.said)
-            for part in (cause, "0.5.0", "keep_way_back", "stop all pods"):
+            for part in (cause, "0.6.0", "keep_way_back", "stop all pods"):
                 self.assertIn(part, run.said)
 
     def test_a_recent_or_stopped_cluster_passes(self):
-        for answer, said in (("rollcall: 422: not imported", "ready"), (UNREACHED, "skipped"), (REFUSED, "skipped")):
+        for answer, said in (("dry run", "ready"), (UNREACHED, "skipped"), (REFUSED, "skipped")):
             run = self.check(answer)
             self.assertEqual(run.code, 0, run.said)
             self.assertIn(said, run.said)
 
     def test_the_step_to_the_previous_release_passes(self):
-        run = self.check("rollcall: 404: no such path", version="0.5.0")
+        run = self.check("rollcall: 404: no such path", version="0.6.0")
         self.assertEqual((run.code, run.calls), (0, ["--version"]), run.said)
 
 

@@ -10,30 +10,29 @@ refuse() {
     exit 1
 }
 
-# This chart can also install 0.5.0, which is the first of the two steps from an older release.
+# This chart can also install an earlier release, as a step towards this one.
 case $(rollcall --version) in
-*" 0."[1-5].*)
-    say "this image can run beside every earlier release"
+*" 0."[1-6].*)
+    say "skipped: the image is an earlier release"
     exit 0
     ;;
 esac
 
-# No release reports its stored format. But revocation lists came with format 9, and a node checks the format before it
-# rejects this empty list. So the error shows the format, and nothing changes.
+# No release reports its stored format. But changes of the replicas came with format 10, so a preview of one shows it.
 for _ in $(seq "$ATTEMPTS"); do
-    said=$(printf -- '-----BEGIN X509 CRL-----\nMAA=\n-----END X509 CRL-----\n' | rollcall revocation-lists set - 2>&1)
-    case $said in
-    *"rollcall: 422"*)
+    if said=$(rollcall replicas 1 --dry-run 2>&1); then
         say "the cluster is ready for a rolling upgrade"
         exit 0
-        ;;
+    fi
+
+    case $said in
     *"rollcall: 404"*)
-        refuse "the cluster runs a release before 0.5.0" \
-            "upgrade to image.tag=0.5.0 first, without config.cluster.keep_way_back"
+        refuse "the cluster runs a release before 0.6.0" \
+            "upgrade to each release up to 0.6.0 in turn, without config.cluster.keep_way_back"
         ;;
     *"rollcall: 409"*"older release"*)
-        refuse "the cluster has not finished its upgrade to stored format 9" \
-            "finish it first: run 0.5.0 on all pods without config.cluster.keep_way_back, and start or remove members that are down"
+        refuse "the cluster has not finished its upgrade to stored format 10" \
+            "finish it first: run 0.6.0 on all pods without config.cluster.keep_way_back, and start or remove members that are down"
         ;;
     *"rollcall: 401"* | *"rollcall: 403"*) break ;;
     esac

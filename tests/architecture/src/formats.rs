@@ -12,9 +12,6 @@ const MINIMUM: &str = "MIN_SERVING_FORMAT";
 const ALLOWED: [&str; 3] =
     ["state/", "replication/raft/src/replica/", "replication/raft/src/writes/format_adoption.rs"];
 
-/// The encodings that the previous release sends, whatever the stored format. The next release deletes them.
-const PREVIOUS_RELEASE_ENCODINGS: [&str; 1] = ["replication/raft/src/messages/compat.rs"];
-
 /// Text that makes the format after it a condition.
 const CHECKS_BEFORE: [&str; 9] =
     ["can_write_format(", "until_format_adopted(", "wait_for_format(", "supports(", "< ", "<= ", " > ", ">= ", "== "];
@@ -36,7 +33,7 @@ pub fn breaches(table: &str, files: &[SourceFile]) -> Breaches {
         }
 
         let is_compat = path.split('/').any(|part| part == "compat" || part == "compat.rs");
-        if is_compat && !has_newer_format(table) && !PREVIOUS_RELEASE_ENCODINGS.contains(&path) {
+        if is_compat && !has_newer_format(table) {
             breaches.push(format!("{}: no format is newer than {MINIMUM}, so no `compat` code can run", file.path));
         }
 

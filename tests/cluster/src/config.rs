@@ -15,8 +15,6 @@ pub const ADMIN: (&str, &str) = ("admin0", "secret3");
 
 /// Keeps an upgraded cluster at the stored format of the release that it came from.
 pub const KEEP_WAY_BACK: (&str, &str) = ("ROLLCALL_CLUSTER__KEEP_WAY_BACK", "true");
-/// Makes [`KEEP_WAY_BACK`] treat a new cluster as one from release 0.1.0, which leaves data without inbox groups.
-pub const SIMULATE_UPGRADE: (&str, &str) = ("ROLLCALL_TEST_SIMULATE_UPGRADE", "1");
 
 /// What a scenario wants of its cluster. Everything else is a default of the server.
 #[derive(Clone, Debug)]

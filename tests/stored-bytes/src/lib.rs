@@ -59,6 +59,13 @@ pub fn stored_in(version: u8, name: &str, present: &[(impl AsRef<str>, Vec<u8>)]
     stored_at(Path::new(&path), present, std::env::var_os("UPDATE_BYTES").is_some_and(|value| value == "1"))
 }
 
+/// Returns the pieces of a file whose bytes are only read today.
+pub fn read_stored(version: u8, name: &str) -> Vec<Vec<u8>> {
+    let text = fs::read_to_string(format!("tests/bytes/v{version}/{name}.hex")).unwrap();
+
+    parse(&text).into_iter().map(|(_, bytes)| bytes).collect()
+}
+
 fn stored_at(path: &Path, present: &[(impl AsRef<str>, Vec<u8>)], update: bool) -> Vec<Vec<u8>> {
     if !path.exists() {
         assert!(update, "{} is missing; UPDATE_BYTES=1 writes it", path.display());

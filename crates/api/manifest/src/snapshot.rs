@@ -32,7 +32,7 @@ impl Snapshot {
             policies_tag: state.policies_tag(),
             resources: state.resources().clone(),
             cluster_id: state.settings().map(|settings| settings.cluster_id.clone()).unwrap_or_default(),
-            format: state.format_version_in_use(),
+            format: state.format_version_in_use().max(rollcall_types::formats::MIN_SERVING_FORMAT),
             now_ms,
             hides_secrets: false,
         }

@@ -19,9 +19,8 @@ pub trait LimitSource: Debug + Send + Sync + 'static {
     /// range has more than one value only while the size of a member is unknown.
     fn default_group_bytes(&self, resources: &Resources) -> Option<RangeInclusive<u64>>;
 
-    /// Returns one partition's limits on retained messages. `is_capped` keeps the defaults within what release 0.5.0
-    /// can handle.
-    fn retained_limits(&self, is_capped: bool) -> RetainedLimits;
+    /// Returns one partition's limits on retained messages.
+    fn retained_limits(&self) -> RetainedLimits;
 
     /// Returns one partition's limit on the size of device identities, which follows the smallest node.
     fn identity_bytes(&self) -> u64;

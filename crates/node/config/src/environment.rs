@@ -25,8 +25,6 @@ const ADMIN_PASSWORD_FILE: &str = "ROLLCALL_ADMIN_PASSWORD_FILE";
 const ADMIN_FIREWALLED: &str = "ROLLCALL_ADMIN_FIREWALLED";
 /// Set by the Helm chart. It has no configuration key, so older images ignore it.
 const SHARED_SEEDS: &str = "ROLLCALL_SHARED_SEEDS";
-/// For tests; it has no configuration key.
-const SIMULATE_UPGRADE: &str = "ROLLCALL_TEST_SIMULATE_UPGRADE";
 /// The default of `node.stop_timeout_s`. The Helm chart and the systemd unit set it; older images ignore it, whereas
 /// they would reject the key.
 const STOP_TIMEOUT: &str = "ROLLCALL_STOP_TIMEOUT_S";
@@ -51,7 +49,6 @@ pub(crate) struct EnvOnlySettings {
     pub(crate) admin_password_file: Option<PathBuf>,
     pub(crate) admin_firewalled: bool,
     pub(crate) shared_seeds: bool,
-    pub(super) simulate_upgrade: bool,
     pub(crate) volume_bytes: Option<u64>,
 }
 
@@ -78,7 +75,6 @@ pub(crate) fn apply(
                 }
                 None => merged.problems.push(format!("{VOLUME_SIZE} must be a size such as 8Gi, not {value:?}")),
             },
-            SIMULATE_UPGRADE => special.simulate_upgrade = value == "1",
             SHARED_SEEDS => special.shared_seeds = value == "true",
             STOP_TIMEOUT => set_default(merged, "node.stop_timeout_s", &value, STOP_TIMEOUT),
             ADMIN_FIREWALLED => match value.to_ascii_lowercase().parse() {

@@ -50,7 +50,6 @@ impl Config {
         config.node.volume_bytes = special.volume_bytes;
         config.listeners.admin_firewalled = special.admin_firewalled;
         config.cluster.shared_seeds = special.shared_seeds;
-        config.cluster.simulate_upgrade = special.simulate_upgrade;
         config.outbound.proxies = Proxies::new(config.outbound.use_proxy, &variables)
             .map_err(|problem| ConfigError::Invalid { problems: vec![problem] })?;
         secret_files::read_files(&mut config, special.admin_password_file.as_deref())?;

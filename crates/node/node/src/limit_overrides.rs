@@ -50,8 +50,8 @@ impl LimitSource for LeaderLimits {
         Some(settings::per_inbox_group(lowest, self.partitions)..=settings::per_inbox_group(highest, self.partitions))
     }
 
-    fn retained_limits(&self, is_capped: bool) -> RetainedLimits {
-        let of_cluster = self.sizes.retained_size(&self.configured, self.partitions, is_capped);
+    fn retained_limits(&self) -> RetainedLimits {
+        let of_cluster = self.sizes.retained_size(&self.configured, self.partitions);
         let RetainedSize { messages, bytes } = of_cluster.per_partition(self.partitions);
         RetainedLimits { messages, bytes }
     }

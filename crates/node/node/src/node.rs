@@ -349,6 +349,7 @@ impl Startup {
         let checked =
             stop.run_until_cancelled(older_members::check(&self.mesh, &founding.cluster_id, &addresses)).await;
         checked.ok_or(StartError::Stopped)??;
+        crate::rollback::check_conversion(&self.config, &self.directory)?;
 
         let store = Arc::new(Store::open(&self.directory, settings::store(&self.config))?);
         let introducing = self.rejoin_client(me, &founding, &store, addresses)?;

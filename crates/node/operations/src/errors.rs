@@ -90,20 +90,20 @@ pub enum StartError {
     /// Running members cannot write the minimum serving format.
     #[error(
         "this release cannot run beside {members}: they run a release before {MIN_ROLLING_RELEASE}, or \
-         cluster.keep_way_back holds them below stored format {MIN_SERVING_FORMAT}. This node's data is unchanged. \
-         If it has run this release before, stop or upgrade those members, and start it again. Otherwise start its former \
-         binary again. Then either upgrade all members to {MIN_ROLLING_RELEASE} first, and finish that upgrade by restarting \
+         cluster.keep_way_back holds them below stored format {MIN_SERVING_FORMAT}. \
+         If this node has run this release before, stop or upgrade those members, and start it again. Otherwise its data is \
+         unchanged: start its former binary again. Then either upgrade all members to {MIN_ROLLING_RELEASE} first, and finish that upgrade by restarting \
          them without cluster.keep_way_back; or stop all members, and then start them all on this release without that key"
     )]
     OlderMembers {
         /// The names of those members.
         members: String,
     },
-    /// The cluster lacks the minimum serving format, and this node must not adopt it.
+    /// The data is from before the minimum serving format, and this node must not convert it.
     #[error(
-        "cluster.keep_way_back holds this cluster below stored format {MIN_SERVING_FORMAT}, which this release needs. To \
-         finish the upgrade, remove that key on all members and start them again; a rollback to a release before \
-         {MIN_ROLLING_RELEASE} is then impossible. While most members have the key, the data still works with its former release"
+        "this node's data is from before stored format {MIN_SERVING_FORMAT}, and cluster.keep_way_back forbids its \
+         conversion. The data is unchanged. To upgrade, remove that key on all members and start them again; a rollback \
+         is then impossible"
     )]
     FormatHeldBack,
     /// The cluster lacks the minimum serving format, because its members of the previous release wait for another.
@@ -132,7 +132,6 @@ impl From<ServeError> for StartError {
             ServeError::Rejected(RejoinRejection::Remade { cluster_id }) => StartError::ClusterReplaced { cluster_id },
             ServeError::Rejected(RejoinRejection::OldDirectory) => StartError::StaleDirectory,
             ServeError::BootstrapFailed(why) => StartError::Bootstrap(why),
-            ServeError::FormatHeldBack => StartError::FormatHeldBack,
             ServeError::UnfinishedUpgrade(missing) => StartError::UnfinishedUpgrade { missing },
             ServeError::Listen(why) => StartError::Listen(why),
         }

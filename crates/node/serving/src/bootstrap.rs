@@ -25,7 +25,7 @@ const BOOTSTRAP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// proposing node awaits it.
 ///
 /// # Errors
-/// Fails if `with_accounts` fails, the cluster group rejects the command, or this node must keep an older format.
+/// Fails if `with_accounts` fails, the cluster group rejects the command, or an earlier upgrade is unfinished.
 pub async fn bootstrap_cluster<E: From<ServeError>>(
     replication: &Replication,
     founding: &ClusterBootstrap,
@@ -90,10 +90,7 @@ pub async fn bootstrap_cluster<E: From<ServeError>>(
     }
 
     // A new cluster and one with the data of an older release both get their inbox groups here.
-    replication.adopt_serving_format().await.map_err(|blocked| match blocked {
-        AdoptionBlocked::HeldBack => ServeError::FormatHeldBack,
-        AdoptionBlocked::MissingMember(node) => ServeError::UnfinishedUpgrade(node),
-    })?;
+    replication.adopt_serving_format().await.map_err(|AdoptionBlocked(node)| ServeError::UnfinishedUpgrade(node))?;
 
     Ok(())
 }

@@ -12,9 +12,6 @@ pub enum ServeError {
     /// The cluster group rejected the bootstrap command.
     #[error("{0}")]
     BootstrapFailed(String),
-    /// The cluster lacks the minimum serving format, and this node must not adopt it.
-    #[error("cluster.keep_way_back holds the cluster below the stored format that this release needs")]
-    FormatHeldBack,
     /// The cluster lacks the minimum serving format, because its members of the previous release wait for this one.
     #[error("the cluster cannot adopt the stored format that this release needs while node {0} is down")]
     UnfinishedUpgrade(NodeId),

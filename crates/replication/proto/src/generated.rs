@@ -24,7 +24,7 @@ pub struct ReadFeedRequest {
     /// How long to wait for the first entry if none is available, in milliseconds.
     #[prost(uint32, tag = "5")]
     pub wait_ms: u32,
-    /// The newest entry format version that the reader supports; 0 means version 1.
+    /// The newest entry format version that the reader supports. Release 0.6.0 needs it.
     #[prost(uint32, tag = "6")]
     pub format: u32,
     /// If not 0, the replica may leave out the entries that this node does not need.

@@ -9,25 +9,15 @@ use serde::{Serialize, de::DeserializeOwned};
 /// ones.
 pub const FORMAT_VERSION: u8 = 1;
 pub const FEED_FORMAT_VERSION: u8 = 2;
-/// The newest version of partition snapshots, which include the feed. Each snapshot is written with the oldest version
-/// that can represent it, but at least [`FEED_FORMAT_VERSION`].
+/// The version of a partition's snapshots, entries, batches and outcomes.
 pub const PARTITION_FORMAT_VERSION: u8 = 10;
-/// The newest version of partition commands, their batches and their outcomes. Each is written with the oldest version
-/// that can represent it ([`rollcall_presence::PartitionCommand::format_version`]), so the original commands keep
-/// version 1.
-pub const COMMAND_FORMAT_VERSION: u8 = 11;
-/// The newest version of the cluster group's commands, outcomes and snapshots. Each is written with the oldest version
-/// that can represent it.
+/// The newest version of the cluster group's commands and snapshots. They have that of the previous release unless they
+/// need this one.
 pub const CLUSTER_FORMAT_VERSION: u8 = 11;
-
-/// The newest version of the backups of inbox groups, and of their snapshots while no limit was ever overridden.
-pub const NEWEST_INBOX_FORMAT_VERSION: u8 = 8;
-/// The newest version of the commands and snapshots of inbox groups.
-pub const NEWEST_INBOX_COMMAND_VERSION: u8 = 10;
-
-/// The format versions of partition commands and of the cluster group must be equal, because a node announces only one
-/// version.
-const _: () = assert!(COMMAND_FORMAT_VERSION == CLUSTER_FORMAT_VERSION);
+/// The version of an inbox group's snapshots and entries.
+pub const INBOX_FORMAT_VERSION: u8 = 10;
+/// The version of the sessions in a backup.
+pub const SESSIONS_BACKUP_VERSION: u8 = 8;
 
 /// Most payloads fit, so that their buffer is allocated once.
 const INITIAL_BYTES: usize = 128;

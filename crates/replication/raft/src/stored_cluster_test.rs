@@ -5,15 +5,15 @@
 use crate::{
     payload::{self, CLUSTER_FORMAT_VERSION, FORMAT_VERSION},
     replica::ReplicatedState,
-    stored_test::{apply_log, joint, log_id, normal},
+    stored_test::{apply_log, assert_state, joint, log_id, normal},
 };
 use openraft::entry::RaftEntry as _;
 use rollcall_cluster::{
-    Actor, BlockKind, BlockRule, ClusterChange, ClusterCommand, ClusterOutcome, ClusterState, Condition, ManagedChange,
-    ManagedRequest, RestoreStep, RestoredItem, Role, User,
+    Actor, BlockKind, BlockRule, ClusterChange, ClusterCommand, ClusterState, Condition, ManagedChange, ManagedRequest,
+    RestoreStep, RestoredItem, Role, User,
 };
 use rollcall_storage::{Entry, EntryPayload};
-use rollcall_test_stored_bytes::{hex, stored_in};
+use rollcall_test_stored_bytes::{hex, read_stored};
 use rollcall_types::{BackupId, ClusterTime, LogIndex, NodeId, PartitionId, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ fn format_1_cluster_log_replay_is_stable() {
 }
 
 #[test]
-fn a_managed_change_uses_format_2_and_its_state_round_trips() {
+fn a_managed_change_of_format_2_is_read_and_applied() {
     let by = Actor { name: "root".to_owned(), source: "192.0.2.1".to_owned(), node: "n1".to_owned() };
     let change = ManagedChange::PutBlockRule(Box::new(block_rule()));
     let managed = ManagedRequest { by, request: 7, only_if: Condition::Absent, change };
@@ -50,21 +50,12 @@ fn a_managed_change_uses_format_2_and_its_state_round_trips() {
     let mut state = ClusterState::default();
     let form = ClusterCommand { at: ClusterTime(1000), change: ClusterChange::Form(Box::new(founding())) };
     ReplicatedState::apply(&mut state, LogIndex(1), form);
-    assert_eq!(ReplicatedState::encode(&state).unwrap()[0], 1, "nothing in it yet that format 1 cannot say");
 
-    let refused = |state: &mut ClusterState, at| {
-        let read = ClusterState::decode_command(&command).unwrap();
-        ClusterState::encode_outcome(&ReplicatedState::apply(state, LogIndex(at), read)).unwrap()
-    };
-    assert_eq!(refused(&mut state, 2)[0], 1);
+    let stored = read_stored(2, "cluster-managed");
+    assert_eq!((command[0], hex(&command[1..])), (10, hex(&stored[0][1..])));
 
-    let snapshot = ReplicatedState::encode(&state).unwrap();
-    let written = [("a command", command.clone()), ("the state after it", snapshot.clone())];
-    for ((what, present), bytes) in written.iter().zip(stored_in(2, "cluster-managed", &written)) {
-        assert_eq!((hex(present), present[0]), (hex(&bytes), 2), "{what} is written in another way");
-    }
-
-    assert_eq!(<ClusterState as ReplicatedState>::decode(&snapshot).unwrap(), state);
+    ReplicatedState::apply(&mut state, LogIndex(2), ClusterState::decode_command(&stored[0]).unwrap());
+    assert_state(&stored[1], &state);
     assert_eq!(state.access().block_rules().len(), 1);
 }
 
@@ -90,8 +81,8 @@ fn format_5_stores_the_real_time_offset_without_early_expiry() {
     assert_eq!(rules, 1);
 
     let written = [("real time is noted", command), ("the state of the cluster group with it", snapshot)];
-    for ((what, present), bytes) in written.iter().zip(stored_in(5, "cluster-real-time", &written)) {
-        assert_eq!((hex(present), present[0]), (hex(&bytes), 5), "{what} is written in another way");
+    for ((what, present), bytes) in written.iter().zip(read_stored(5, "cluster-real-time")) {
+        assert_eq!(hex(&present[1..]), hex(&bytes[1..]), "{what} is written in another way");
     }
 
     assert_eq!(apply(4000, ClusterChange::RealTime { ahead_ms: -2000 }).2, 1);
@@ -108,22 +99,19 @@ fn the_cluster_snapshot_includes_restore_progress() {
         ReplicatedState::apply(&mut state, LogIndex(index), ClusterState::decode_command(&bytes).unwrap());
         let snapshot = ReplicatedState::encode(&state).unwrap();
         assert_eq!(<ClusterState as ReplicatedState>::decode(&snapshot).unwrap(), state);
-        (snapshot[0], state.is_restoring())
+        state.is_restoring()
     };
 
     let backup = BackupId([7; 16]);
     let by = Actor::default();
     let user = User { username: "dev".to_owned(), password_hash: "$argon2id$".to_owned(), role: Role::Admin };
     let step = |step| ClusterChange::Restore(Box::new(step));
-    assert_eq!(apply(1, ClusterChange::Form(Box::new(founding()))), (1, false));
-    assert_eq!(apply(2, step(RestoreStep::Begin { backup, partitions: 1, by, attempt: 1 })), (3, true));
+    assert!(!apply(1, ClusterChange::Form(Box::new(founding()))));
+    assert!(apply(2, step(RestoreStep::Begin { backup, partitions: 1, by, attempt: 1 })));
 
     let items = vec![RestoredItem::User(user)];
-    assert_eq!(apply(3, step(RestoreStep::Accounts { backup, number: 0, items })), (3, true));
-    assert_eq!(apply(4, step(RestoreStep::Complete { backup, accounts: 1 })), (3, false));
-
-    let outcome = ClusterOutcome::Restoring { next: 1 };
-    assert_eq!(ClusterState::encode_outcome(&outcome).unwrap()[0], 3);
+    assert!(apply(3, step(RestoreStep::Accounts { backup, number: 0, items })));
+    assert!(!apply(4, step(RestoreStep::Complete { backup, accounts: 1 })));
 }
 
 #[test]
@@ -135,10 +123,7 @@ fn inbox_groups_come_with_the_snapshot_of_the_cluster_group_in_format_6() {
         ReplicatedState::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
     }
 
-    let snapshot = ReplicatedState::encode(&state).unwrap();
-    let stored = stored_in(6, "cluster-inboxes", &[("the state with inbox groups", snapshot.clone())]);
-    assert_eq!((hex(&snapshot), snapshot[0]), (hex(&stored[0]), 6), "it is written in another way");
-    assert_eq!(<ClusterState as ReplicatedState>::decode(&stored[0]).unwrap(), state);
+    assert_state(&read_stored(6, "cluster-inboxes")[0], &state);
 }
 
 #[test]
@@ -155,10 +140,7 @@ fn the_snapshot_of_the_cluster_group_ends_in_sections_in_format_7() {
         ReplicatedState::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
     }
 
-    let snapshot = ReplicatedState::encode(&state).unwrap();
-    let stored = stored_in(7, "cluster-sections", &[("the state with an adopted format", snapshot.clone())]);
-    assert_eq!((hex(&snapshot), snapshot[0]), (hex(&stored[0]), 7), "it is written in another way");
-    assert_eq!(<ClusterState as ReplicatedState>::decode(&stored[0]).unwrap(), state);
+    assert_state(&read_stored(7, "cluster-sections")[0], &state);
 }
 
 #[test]
@@ -182,10 +164,7 @@ fn deletions_of_users_are_stored_only_after_format_7_is_adopted() {
     let deletions = ["before", "after"].map(|name| state.deleted_users().last_deletion(name));
     assert_eq!(deletions, [None, Some(ClusterTime(1000))]);
 
-    let snapshot = ReplicatedState::encode(&state).unwrap();
-    let stored = stored_in(7, "cluster-deleted-users", &[("the state with a deleted user", snapshot.clone())]);
-    assert_eq!(hex(&snapshot), hex(&stored[0]), "it is written in another way");
-    assert_eq!(<ClusterState as ReplicatedState>::decode(&stored[0]).unwrap(), state);
+    assert_state(&read_stored(7, "cluster-deleted-users")[0], &state);
 }
 
 fn block_rule() -> BlockRule {

@@ -7,10 +7,10 @@ use crate::{
     payload,
     replica::{
         ReplicatedState,
-        partition::{Partition, PartitionEntry, PartitionOutcome},
+        partition::{Partition, PartitionEntry},
         restore::{RestoreOutcome, RestorePart},
     },
-    stored_test::{BY, LIMITS, NOW, apply_log, batch, hold, joint, log_id, normal},
+    stored_test::{BY, LIMITS, NOW, apply_log, assert_entry, assert_state, batch, hold, joint, log_id, normal},
 };
 use openraft::entry::RaftEntry as _;
 use rollcall_presence::PartitionCommand;
@@ -19,7 +19,7 @@ use rollcall_retained::{
     WriterKey,
 };
 use rollcall_storage::{Entry, EntryPayload};
-use rollcall_test_stored_bytes::{hex, stored_in};
+use rollcall_test_stored_bytes::{hex, read_stored, stored_in};
 use rollcall_types::{
     BackupId, ClusterTime, Epoch, Incarnation, LogIndex, Message, MessageProperties, NodeId, PartitionId, QoS,
     RetainedVersion,
@@ -89,30 +89,18 @@ fn backup_part_encoding_and_replay_are_stable() {
     assert_eq!((new.presence.online_count(), new.retained.len()), (0, 2));
 
     let outcomes = [at(300, false), at(300, true), RestoreOutcome::NotEmpty, RestoreOutcome::OtherBackup];
-    let snapshot = ReplicatedState::encode(&new).unwrap();
-    let written = [
-        ("a part on its way to a partition's leader", payload::encode_as(2, &proposal).unwrap()),
-        ("an entry of a partition's log", entry(&parts[1]).encode().unwrap()),
-        ("what becomes of parts", payload::encode_as(2, &outcomes).unwrap()),
-        ("the outcome of the entry", Partition::encode_outcome(&outcome).unwrap()),
-        ("the state after it", snapshot.clone()),
-    ];
-
-    for ((what, present), bytes) in written.iter().zip(stored_in(3, "restore", &written)) {
-        assert_eq!(hex(present), hex(&bytes), "{what} is written in another way");
-    }
-
-    // What an earlier program reads it must read whole.
-    assert_eq!([1, 3, 4].map(|piece: usize| written[piece].1[0]), [3; 3]);
-
     for version in [2, 3] {
-        let stored = stored_in(version, "restore", &written);
+        let stored = read_stored(version, "restore");
         assert_eq!(payload::decode_up_to::<RestoreProposal>(2, &stored[0]), Ok(proposal.clone()));
-        assert_eq!(Partition::decode_command(&stored[1]).unwrap(), entry(&parts[1]));
+        assert_entry(&stored[1], &entry(&parts[1]));
         assert_eq!(payload::decode_up_to::<[RestoreOutcome; 4]>(2, &stored[2]), Ok(outcomes));
-        assert_eq!(PartitionOutcome::decode(&stored[3]), Ok(outcome.clone()));
-        assert_eq!(<Partition as ReplicatedState>::decode(&stored[4]).unwrap(), new);
+        assert_state(&stored[4], &new);
     }
+
+    // A proposal and its outcomes are still sent in these bytes.
+    let stored = read_stored(3, "restore");
+    assert_eq!(hex(&payload::encode_as(2, &proposal).unwrap()), hex(&stored[0]));
+    assert_eq!(hex(&payload::encode_as(2, &outcomes).unwrap()), hex(&stored[2]));
 }
 
 fn retained_batch(number: u64) -> RetainedBatch {
@@ -200,7 +188,6 @@ fn round_trip(format: u8, name: &str, operations: Vec<RetainedOperation>) -> Vec
 
     let written = [("an entry", entry.encode().unwrap()), ("its state", ReplicatedState::encode(&state).unwrap())];
     let stored = stored_in(format, name, &written);
-    assert_eq!((stored[0][0], stored[1][0]), (format, format));
     assert_eq!(Partition::decode_command(&stored[0]).unwrap(), entry);
     assert_eq!(Partition::decode(&stored[1]).unwrap().retained, state.retained);
 

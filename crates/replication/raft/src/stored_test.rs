@@ -1,12 +1,10 @@
-//! What replicas of format versions 1 to 3 stored and sent is read and applied alike for ever, version byte included:
-//! proposals and outcomes, and the entries of a log with the snapshot that they make. What a newer release wrote is
-//! refused with a sentence.
+//! The entries and snapshots that replicas of any format have stored are still read, and applied alike. What a newer
+//! release wrote is refused with a sentence.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    feeds::reads::{decode_entry, encode_entry},
-    payload::{self, COMMAND_FORMAT_VERSION, FEED_FORMAT_VERSION, FORMAT_VERSION, PARTITION_FORMAT_VERSION},
+    payload::{self, FEED_FORMAT_VERSION, FORMAT_VERSION, PARTITION_FORMAT_VERSION},
     reads::presence_reads::{PartitionQuery, PartitionQueryResult, PartitionResponse, query_state},
     replica::{
         AnyReplica, Replica, ReplicatedState,
@@ -25,7 +23,7 @@ use rollcall_storage::{
     CommittedLeaderId, EmptyNode, Entry, EntryPayload, LogId, LogPayload, Membership,
     stored_form::{Stored, StoredForm as _},
 };
-use rollcall_test_stored_bytes::{hex, stored, stored_in};
+use rollcall_test_stored_bytes::{hex, read_stored, stored, stored_in};
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, OperationNumber,
     Owner, PartitionId, Protocol,
@@ -44,6 +42,20 @@ pub(crate) fn hold<T: Serialize + DeserializeOwned>(name: &str, values: &[(&str,
         let refusal = payload::decode::<T>(&newer(&bytes)).err().map(|error| error.to_string()).unwrap_or_default();
         assert!(refusal.contains("newer than this program knows") && refusal.contains("upgrade"), "{name}: {refusal}");
     }
+}
+
+/// Checks that stored bytes decode to the entry, and that the current format represents it too.
+#[track_caller]
+pub(crate) fn assert_entry(stored: &[u8], entry: &PartitionEntry) {
+    assert_eq!(Partition::decode_command(stored).as_ref(), Ok(entry));
+    assert_eq!(Partition::decode_command(&entry.encode().unwrap()).as_ref(), Ok(entry));
+}
+
+/// Like [`assert_entry`], for a snapshot.
+#[track_caller]
+pub(crate) fn assert_state<S: ReplicatedState + PartialEq + std::fmt::Debug>(stored: &[u8], state: &S) {
+    assert_eq!(&S::decode(stored).unwrap(), state);
+    assert_eq!(&S::decode(&state.encode().unwrap()).unwrap(), state);
 }
 
 /// As the release after this one would mark it.
@@ -69,8 +81,8 @@ pub(crate) fn normal(bytes: Vec<u8>) -> EntryPayload {
 pub(crate) const LIMITS: PartitionLimits =
     PartitionLimits { feed_entries_max: 100, feed_age_ms_max: rollcall_presence::FEED_AGE_MS_MAX_DEFAULT };
 
-/// Of a partition: what the snapshots of these logs are written in, the newest that they may have, and that its commands may have.
-pub(crate) const NOW: (u8, u8, u8) = (FEED_FORMAT_VERSION, PARTITION_FORMAT_VERSION, COMMAND_FORMAT_VERSION);
+/// Of a partition: the last format that has a snapshot of these logs, the newest that one may have, and that its commands may have.
+pub(crate) const NOW: (u8, u8, u8) = (FEED_FORMAT_VERSION, PARTITION_FORMAT_VERSION, PARTITION_FORMAT_VERSION);
 
 pub(crate) const BY: Owner = Owner { node: NodeId(1), incarnation: Incarnation(2) };
 
@@ -124,18 +136,15 @@ fn format_1_proposal_and_outcome_encoding_is_stable() {
         clean_start: true,
     };
 
-    let full = FeedEntry { facts: Some(facts.into()), ..entry.clone() };
+    let full = FeedEntry { facts: Some(facts.into()), ..entry };
     let what = "an entry of the feed, on its way to a follower";
 
-    // A follower that says nothing, and one of either version.
-    for (reads, written, read) in [(0, 1, &entry), (1, 1, &entry), (2, 2, &full), (9, 2, &full)] {
-        let present = encode_entry(&full, reads).unwrap();
-        let bytes = stored_in(written, "feed-entry", &[(what, present.clone())]).remove(0);
-        assert_eq!(hex(&present), hex(&bytes), "written for a reader of version {reads}");
-        assert_eq!(&decode_entry(&bytes).unwrap(), read);
-    }
+    let present = payload::encode_as(FEED_FORMAT_VERSION, &full).unwrap();
+    let bytes = stored_in(FEED_FORMAT_VERSION, "feed-entry", &[(what, present.clone())]).remove(0);
+    assert_eq!(hex(&present), hex(&bytes));
+    assert_eq!(payload::decode_up_to(FEED_FORMAT_VERSION, &bytes), Ok(full));
 
-    let refusal = decode_entry(&newer(&encode_entry(&full, 2).unwrap())).unwrap_err().to_string();
+    let refusal = payload::decode_up_to::<FeedEntry>(FEED_FORMAT_VERSION, &newer(&bytes)).unwrap_err().to_string();
     assert!(refusal.contains("format version 3 is newer than this program knows (2); upgrade"), "{refusal}");
 }
 
@@ -144,7 +153,7 @@ fn format_1_proposal_and_outcome_encoding_is_stable() {
 pub(crate) fn apply_log<S: ReplicatedState>(
     name: &str,
     empty: S,
-    (written_now, known, commands): (u8, u8, u8),
+    (last_stored, known, commands): (u8, u8, u8),
     log: &[(&str, Entry)],
 ) {
     let written: Vec<_> =
@@ -156,21 +165,17 @@ pub(crate) fn apply_log<S: ReplicatedState>(
         outcomes.push((*what, replica.apply(&entry, true).unwrap()));
     }
 
-    assert_eq!(
-        stored(&format!("{name}-log-outcomes"), &outcomes),
-        outcomes.iter().map(|o| o.1.clone()).collect::<Vec<_>>()
-    );
+    // Later formats have appended parts to an outcome.
+    for (stored, (what, outcome)) in read_stored(1, &format!("{name}-log-outcomes")).iter().zip(&outcomes) {
+        assert!(stored.is_empty() && outcome.is_empty() || outcome[1..].starts_with(&stored[1..]), "{what}");
+    }
 
-    let (last, membership, bytes) = replica.snapshot(None).unwrap();
-    let file = format!("{name}-snapshot");
-    let what = [("the state after the log", bytes.clone())];
-    let snapshot = stored_in(written_now, &file, &what).remove(0);
-    assert_eq!(hex(&bytes), hex(&snapshot), "the log makes another state");
+    let (last, membership, snapshot) = replica.snapshot(None).unwrap();
     assert_eq!((last, membership.membership()), (Some(log_id(3, 5)), &joint()));
 
     // A replica that gets the snapshot instead of the log goes on from the same state.
-    for version in FORMAT_VERSION..=written_now {
-        let stored = stored_in(version, &file, &what).remove(0);
+    for version in FORMAT_VERSION..=last_stored {
+        let stored = read_stored(version, &format!("{name}-snapshot")).remove(0);
         replica.restore(last, membership.clone(), &stored).unwrap();
         assert_eq!(hex(&replica.snapshot(None).unwrap().2), hex(&snapshot), "read from version {version}");
     }
@@ -187,12 +192,11 @@ pub(crate) fn apply_log<S: ReplicatedState>(
 }
 
 #[test]
-fn keep_alive_changes_use_format_2_and_other_operations_format_1() {
+fn a_keep_alive_change_of_format_2_is_read_and_applied() {
     let change =
         Operation::ChangeKeepAlive { client_id: ClientId::new("a").unwrap(), epoch: Epoch(1), keep_alive_s: 1200 };
     let with = Batch { operations: vec![claim("a"), change], ..batch() };
     let outcomes = vec![Outcome::Claimed { epoch: Epoch(1), displaced: None }, Outcome::Changed];
-    assert_eq!((batch().format_version(), with.format_version()), (1, 2));
 
     let command = PartitionCommand { at: ClusterTime(1000), batches: vec![with.clone()], housekeeping: Vec::new() };
     let entry = PartitionEntry {
@@ -203,39 +207,17 @@ fn keep_alive_changes_use_format_2_and_other_operations_format_1() {
         fleets: None,
     };
 
-    let outcome = PartitionOutcome {
-        presence: vec![outcomes.clone()],
-        retained: Vec::new(),
-        restore: None,
-        identities: Vec::new(),
-        fleets: None,
-    };
-
-    let written = [
-        ("a batch on its way to a partition's leader", payload::encode_as(2, &with).unwrap()),
-        ("an entry of a partition's log", entry.encode().unwrap()),
-        ("the outcomes of the entry", Partition::encode_outcome(&outcome).unwrap()),
-    ];
-
-    let stored = stored_in(2, "keep-alive", &written);
-    for ((what, present), bytes) in written.iter().zip(&stored) {
-        assert_eq!((hex(present), present[0]), (hex(bytes), 2), "{what} is written in another way");
-    }
-    assert_eq!(payload::decode_up_to::<Batch>(COMMAND_FORMAT_VERSION, &stored[0]), Ok(with));
-
-    let read = Partition::decode_command(&stored[1]).unwrap();
-    assert_eq!(read, entry);
-    assert_eq!(PartitionOutcome::decode(&stored[2]), Ok(outcome));
+    let stored = read_stored(2, "keep-alive");
+    assert_eq!(payload::decode_up_to::<Batch>(PARTITION_FORMAT_VERSION, &stored[0]), Ok(with));
+    assert_entry(&stored[1], &entry);
 
     let mut partition = Partition::new(PartitionId(3), LIMITS);
-    assert_eq!(partition.apply(LogIndex(1), read).presence, [outcomes]);
+    assert_eq!(partition.apply(LogIndex(1), entry).presence, [outcomes]);
     assert_eq!(partition.presence.record("a").unwrap().keep_alive_s(), 1200);
 }
 
-/// Whose session is guarded, and how much a feed keeps, is part of the rules: said in a version of its own, so that no
-/// replica that knows other rules goes on.
 #[test]
-fn guarded_claims_and_feed_limit_changes_use_format_3() {
+fn guarded_claims_and_feed_limit_changes_of_format_3_are_read() {
     let Operation::Claim(details) = claim("a") else { unreachable!() };
     let guarded = Batch { operations: vec![Operation::GuardedClaim(details)], ..batch() };
     let bound = MaintenanceStep::BoundFeed { entries_max: 70_000 };
@@ -245,25 +227,14 @@ fn guarded_claims_and_feed_limit_changes_use_format_3() {
     };
 
     let entries = [entry(vec![guarded.clone()], Vec::new()), entry(Vec::new(), vec![bound])];
-    let written = [
-        ("a batch on its way to a partition's leader", payload::encode_as(guarded.format_version(), &guarded).unwrap()),
-        ("a client id is claimed", entries[0].encode().unwrap()),
-        ("the feed has another bound", entries[1].encode().unwrap()),
-    ];
-
-    for ((what, present), bytes) in written.iter().zip(stored_in(3, "guarded", &written)) {
-        assert_eq!((hex(present), present[0]), (hex(&bytes), 3), "{what} is written in another way");
-    }
-    assert_eq!(payload::decode_up_to::<Batch>(COMMAND_FORMAT_VERSION, &written[0].1), Ok(guarded));
-
-    for (entry, (_, bytes)) in entries.iter().zip(&written[1..]) {
-        assert_eq!(Partition::decode_command(bytes).as_ref(), Ok(entry));
-    }
+    let stored = read_stored(3, "guarded");
+    assert_eq!(payload::decode_up_to::<Batch>(PARTITION_FORMAT_VERSION, &stored[0]), Ok(guarded));
+    assert_entry(&stored[1], &entries[0]);
+    assert_entry(&stored[2], &entries[1]);
 }
 
-/// What an earlier release cannot read would change its state from that of the others.
 #[test]
-fn the_real_time_offset_is_stored_in_format_5() {
+fn the_real_time_offset_of_format_5_is_read() {
     let mut partition = Partition::new(PartitionId(3), LIMITS);
     let entry = |at, first, operations, housekeeping| {
         let batches = vec![Batch { owner: BY, first: OperationNumber(first), operations }];
@@ -280,19 +251,11 @@ fn the_real_time_offset_is_stored_in_format_5() {
         partition.apply(index, entry.clone());
     }
 
-    let written = [
-        ("real time is noted", entries[1].encode().unwrap()),
-        ("the state of a partition with it", ReplicatedState::encode(&partition).unwrap()),
-    ];
+    let stored = read_stored(5, "real-time");
+    assert_entry(&stored[0], &entries[1]);
+    assert_state(&stored[1], &partition);
 
-    for ((what, present), bytes) in written.iter().zip(stored_in(5, "real-time", &written)) {
-        assert_eq!((hex(present), present[0]), (hex(&bytes), 5), "{what} is written in another way");
-    }
-    assert_eq!(Partition::decode_command(&written[0].1).as_ref(), Ok(&entries[1]));
-
-    let read = <Partition as ReplicatedState>::decode(&written[1].1).unwrap();
-    assert_eq!(read, partition);
-
+    let read = <Partition as ReplicatedState>::decode(&stored[1]).unwrap();
     let since = |id| read.presence.clients().summary(&ClientId::new(id).unwrap()).map(|facts| facts.since);
     assert_eq!((since("a"), since("b")), (Some(ClusterTime(1000)), Some(ClusterTime(3_602_000))));
 
@@ -331,12 +294,10 @@ fn a_client_that_came_back_is_stored_and_reported_in_format_3() {
                 fleets: None,
             },
         );
-
-        ReplicatedState::encode(&partition).unwrap()
     };
-    assert_eq!(apply(1, 1, vec![Operation::GuardedClaim(details.clone()), release])[0], 2, "nothing new in it yet");
+    apply(1, 1, vec![Operation::GuardedClaim(details.clone()), release]);
+    apply(2, 3, vec![Operation::GuardedClaim(details.clone())]);
 
-    let snapshot = apply(2, 3, vec![Operation::GuardedClaim(details.clone())]);
     let seen = PartitionResponse {
         index: LogIndex(2),
         result: query_state(&partition, &PartitionQuery::Client(details.client_id.clone())),
@@ -347,17 +308,10 @@ fn a_client_that_came_back_is_stored_and_reported_in_format_3() {
         matches!(&seen.result, PartitionQueryResult::Client(Some((facts, Some(end)))) if facts.online() && *end == ended)
     );
 
-    let written = [
-        ("the state of a partition", snapshot.clone()),
-        ("the question for one client", payload::encode(&PartitionQuery::Client(details.client_id.clone())).unwrap()),
-        ("the answer to it", payload::encode(&seen).unwrap()),
-    ];
-    for ((what, present), bytes) in written.iter().zip(stored_in(3, "client", &written)) {
-        assert_eq!(hex(present), hex(&bytes), "{what} is written in another way");
-    }
-
-    assert_eq!(snapshot[0], 3);
-    assert_eq!(<Partition as ReplicatedState>::decode(&snapshot).unwrap(), partition);
+    let stored = read_stored(3, "client");
+    assert_state(&stored[0], &partition);
+    assert_eq!(hex(&stored[1]), hex(&payload::encode(&PartitionQuery::Client(details.client_id.clone())).unwrap()));
+    assert_eq!(hex(&stored[2]), hex(&payload::encode(&seen).unwrap()));
 }
 
 #[test]
@@ -397,10 +351,7 @@ fn the_sessions_of_a_partition_are_stored_in_format_6() {
         },
     );
 
-    let written = [("the state of a partition", ReplicatedState::encode(&partition).unwrap())];
-    let stored = stored_in(6, "partition-sessions", &written).remove(0);
-    assert_eq!((stored[0], hex(&stored)), (6, hex(&written[0].1)));
-    assert_eq!(<Partition as ReplicatedState>::decode(&stored).unwrap(), partition);
+    assert_state(&read_stored(6, "partition-sessions")[0], &partition);
 }
 
 #[test]
@@ -439,27 +390,15 @@ fn device_identities_are_stored_in_format_7() {
 
     let mut partition = Partition::new(PartitionId(3), LIMITS);
     let outcome = partition.apply(LogIndex(1), entry.clone());
-    let written = [
-        ("an entry that changes identities", entry.encode().unwrap()),
-        ("its outcomes", Partition::encode_outcome(&outcome).unwrap()),
-        ("the state of the partition", ReplicatedState::encode(&partition).unwrap()),
-    ];
+    assert_eq!(PartitionOutcome::decode(&Partition::encode_outcome(&outcome).unwrap()), Ok(outcome));
 
-    let stored = stored_in(7, "partition-identities", &written);
-    for ((what, present), bytes) in written.iter().zip(&stored) {
-        assert_eq!((hex(present), present[0]), (hex(bytes), 7), "{what} is written in another way");
-    }
-
-    assert_eq!(Partition::decode_command(&stored[0]), Ok(entry.clone()));
-    assert_eq!(PartitionOutcome::decode(&stored[1]), Ok(outcome));
-    assert_eq!(<Partition as ReplicatedState>::decode(&stored[2]).unwrap(), partition);
+    let stored = read_stored(7, "partition-identities");
+    assert_entry(&stored[0], &entry);
+    assert_state(&stored[2], &partition);
 
     let changes = vec![(ClientId::new("a").unwrap(), IdentityChange::Merge(update(Precondition::None, None)))];
     let merge = PartitionEntry { identities: Some(IdentityCommand { bytes_max: 1 << 20, changes }), ..entry };
-    let written = merge.encode().unwrap();
-    let stored = stored_in(9, "property-merge", &[("an entry that merges properties", written.clone())]);
-    assert_eq!((hex(&written), written[0]), (hex(&stored[0]), 9));
-    assert_eq!(Partition::decode_command(&stored[0]), Ok(merge));
+    assert_entry(&read_stored(9, "property-merge")[0], &merge);
 }
 
 #[test]

@@ -34,7 +34,6 @@ fn watches_keep_their_bytes_and_survive_a_snapshot() {
 
     let written = [("an entry", entry.encode().unwrap()), ("its state", ReplicatedState::encode(&state).unwrap())];
     let stored = stored_in(8, "watches", &written);
-    assert_eq!((stored[0][0], stored[1][0]), (8, 8));
     assert_eq!(Partition::decode_command(&stored[0]).unwrap(), entry);
     assert_eq!(Partition::decode(&stored[1]).unwrap(), state);
     assert_eq!(state.presence.watches().watchers_of("a"), [owner]);

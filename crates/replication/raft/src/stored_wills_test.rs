@@ -2,12 +2,12 @@
 
 use crate::{
     reads::presence_reads::{PartitionQuery, query_state},
-    replica::{ReplicatedState, partition::Partition},
-    stored_test::LIMITS,
+    replica::partition::Partition,
+    stored_test::{LIMITS, assert_state},
     writes::encoded_size::minimal_claim,
 };
 use rollcall_presence::{Batch, ClaimDetails, MaintenanceStep, Operation, PartitionCommand, WillReport};
-use rollcall_test_stored_bytes::{hold_in, stored_in};
+use rollcall_test_stored_bytes::{hold_in, read_stored};
 use rollcall_types::{
     ClusterTime, Epoch, Incarnation, LogIndex, Message, MessageProperties, NodeId, OperationNumber, Owner, PartitionId,
     QoS, Will,
@@ -26,7 +26,6 @@ fn unconfirmed_and_reissued_wills_keep_their_bytes_and_survive_a_snapshot() {
     let owner = Owner { node: NodeId(2), incarnation: Incarnation(5) };
     let batches = vec![Batch { owner, first: OperationNumber(1), operations }];
     let command = PartitionCommand { at: ClusterTime(1000), batches, housekeeping: Vec::new() };
-    assert_eq!(command.format_version(), 8);
 
     let mut kept = Partition::new(PartitionId(3), LIMITS);
     let outcomes = kept.presence.apply(LogIndex(1), command.clone());
@@ -37,17 +36,14 @@ fn unconfirmed_and_reissued_wills_keep_their_bytes_and_survive_a_snapshot() {
     let result = query_state(&reissued, &query);
     hold_in(8, "will-reports", &[("a command and a query, with their results", (command, outcomes, query, result))]);
 
-    let states = [("unconfirmed", &kept), ("reissued", &reissued)];
-    let written = states.map(|(name, state)| (name, ReplicatedState::encode(state).unwrap()));
-    for (bytes, (_, state)) in stored_in(8, "takeover-wills", &written).iter().zip(states) {
-        assert_eq!((bytes[0], &Partition::decode(bytes).unwrap()), (8, state));
-    }
+    let stored = read_stored(8, "takeover-wills");
+    assert_state(&stored[0], &kept);
+    assert_state(&stored[1], &reissued);
 }
 
 #[test]
 fn a_change_of_a_will_owner_keeps_its_bytes() {
     let change =
         Operation::ChangeWillOwner { client_id: minimal_claim().client_id, epoch: Epoch(3), will_owner: vec![7] };
-    assert_eq!(change.format_version(), 8);
     hold_in(8, "will-owner-change", &[("operation", change)]);
 }

@@ -136,21 +136,15 @@ pub enum ClusterChange {
 }
 
 impl ClusterChange {
-    /// Returns the oldest format version that can encode this change.
+    /// Returns the format in which this change is written.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
-            ClusterChange::AdoptFormat { version, .. } => *version,
+            ClusterChange::AdoptFormat { version, .. } => formats::MIN_SERVING_FORMAT.max(*version),
             ClusterChange::AdoptConfinement { .. } => formats::CONFINING_POLICIES,
-            ClusterChange::UpgradeHashes(_) => formats::IMPORTS,
-            ClusterChange::Verifiers(_) => formats::PASSWORD_VERIFIERS,
-            ClusterChange::FoundInboxes { .. } | ClusterChange::ConfirmInboxes { .. } => 6,
-            ClusterChange::RealTime { .. } => 5,
-            ClusterChange::Liveness(_) => 4,
             ClusterChange::Restore(step) => step.format_version(),
             ClusterChange::Manage(managed) => managed.change.format_version(),
-            ClusterChange::RegisterCertificate { .. } => 2,
-            _ => 1,
+            _ => formats::MIN_SERVING_FORMAT,
         }
     }
 }

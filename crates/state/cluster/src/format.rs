@@ -61,9 +61,9 @@ impl ClusterState {
         self
     }
 
-    /// Rejects data that the cluster's snapshots could not store yet.
-    pub(crate) fn ensure_format_adopted(&self, version: u8) -> Result<(), ClusterRefusal> {
-        let is_adopted = version < formats::ADOPTION || version <= self.format_version_in_use();
+    /// Rejects data that a member on the previous release could not read.
+    pub fn ensure_format_adopted(&self, version: u8) -> Result<(), ClusterRefusal> {
+        let is_adopted = version <= formats::MIN_SERVING_FORMAT || version <= self.format_version_in_use();
         if is_adopted { Ok(()) } else { Err(ClusterRefusal::OlderMembers) }
     }
 

@@ -1,7 +1,7 @@
 //! The results that the proposer of a cluster change receives.
 
 use crate::{BootstrapError, ResourceKey};
-use rollcall_types::{Incarnation, NodeId, formats};
+use rollcall_types::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// The outcome of one change. Every change may be retried: a retry returns the same outcome or reports that nothing
@@ -132,43 +132,4 @@ pub enum ClusterRefusal {
     /// Added in format version 11.
     #[error("the overlap of an earlier password rotation has not ended")]
     OverlapInProgress,
-}
-
-impl ClusterOutcome {
-    /// Returns the oldest format version that can encode this outcome.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        match self {
-            ClusterOutcome::Refused(
-                ClusterRefusal::ConditionFailed
-                | ClusterRefusal::UnknownBlockRule
-                | ClusterRefusal::UnknownToken
-                | ClusterRefusal::LastAdmin
-                | ClusterRefusal::UnknownAuthority
-                | ClusterRefusal::UnknownCertificate
-                | ClusterRefusal::AuthorityInUse
-                | ClusterRefusal::CertificateRevoked,
-            ) => 2,
-            ClusterOutcome::Refused(
-                ClusterRefusal::Restoring
-                | ClusterRefusal::OtherRestore
-                | ClusterRefusal::NotEmpty
-                | ClusterRefusal::OtherPartitions { .. }
-                | ClusterRefusal::OlderMembers,
-            )
-            | ClusterOutcome::Restoring { .. } => 3,
-            ClusterOutcome::Refused(
-                ClusterRefusal::UnknownResource
-                | ClusterRefusal::ResourceInUse { .. }
-                | ClusterRefusal::UsedResourceMissing { .. }
-                | ClusterRefusal::ResourceTooLarge
-                | ClusterRefusal::ResourceRepeated { .. },
-            ) => formats::RESOURCES,
-            ClusterOutcome::Refused(ClusterRefusal::UnknownRevocationList | ClusterRefusal::OlderRevocationList) => {
-                formats::REVOCATION_LISTS
-            }
-            ClusterOutcome::Refused(ClusterRefusal::OverlapInProgress) => formats::PASSWORD_ROTATION,
-            _ => 1,
-        }
-    }
 }

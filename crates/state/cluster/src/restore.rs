@@ -8,7 +8,7 @@
 use crate::{
     AccessState, Actor, ApiToken, AuditRecord, Authority, BlockRule, DeviceCertificate, PasswordHistory,
     PasswordVerifier, PasswordVerifiers, Policy, PreviousPassword, ResourceKey, Resources, RevocationList,
-    RevocationLists, ScramKeys, StoredResource, User, WrappedVerifierKey, foreign_hash,
+    RevocationLists, ScramKeys, StoredResource, User, WrappedVerifierKey,
 };
 use rollcall_types::{BackupId, ClusterTime, formats};
 use serde::{Deserialize, Serialize};
@@ -47,21 +47,17 @@ pub enum RestoreStep {
 }
 
 impl RestoreStep {
-    /// Returns the oldest format version that can encode this step.
+    /// Returns the format that the cluster must have adopted for this step.
     #[must_use]
     pub fn format_version(&self) -> u8 {
-        let RestoreStep::Accounts { items, .. } = self else { return formats::RESTORES };
-        let versions = items.iter().map(|item| match item {
-            RestoredItem::Resource(_, resource) => resource.content.format_version(),
-            RestoredItem::User(user) if foreign_hash(&user.password_hash).is_some() => formats::IMPORTS,
-            RestoredItem::VerifierKey(_) | RestoredItem::Verifier(..) => formats::PASSWORD_VERIFIERS,
-            RestoredItem::Token(token) => token.format_version().max(formats::RESTORES),
-            RestoredItem::RevocationList(_) => formats::REVOCATION_LISTS,
-            RestoredItem::PasswordHistory { .. } => formats::PASSWORD_ROTATION,
-            _ => formats::RESTORES,
+        let RestoreStep::Accounts { items, .. } = self else { return formats::MIN_SERVING_FORMAT };
+        let versions = items.iter().filter_map(|item| match item {
+            RestoredItem::Resource(_, resource) => Some(resource.content.format_version()),
+            RestoredItem::PasswordHistory { .. } => Some(formats::PASSWORD_ROTATION),
+            _ => None,
         });
 
-        versions.max().unwrap_or(formats::RESTORES)
+        versions.fold(formats::MIN_SERVING_FORMAT, u8::max)
     }
 }
 

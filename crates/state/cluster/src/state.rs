@@ -157,12 +157,10 @@ impl ClusterState {
                 self.change_access(|access| access.register_certificate(id, *certificate, now))
             }
             ClusterChange::UpgradeHashes(upgrades) => {
-                self.ensure_format_adopted(formats::IMPORTS)?;
                 self.ensure_not_restoring()?;
                 self.users_mut().upgrade_hashes(upgrades)
             }
             ClusterChange::Verifiers(change) => {
-                self.ensure_format_adopted(formats::PASSWORD_VERIFIERS)?;
                 self.ensure_not_restoring()?;
                 self.users_mut().change_verifiers(change)
             }

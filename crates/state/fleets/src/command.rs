@@ -5,13 +5,13 @@ use crate::{
     catalog::Catalog,
     causes::Causes,
     counts::Reading,
-    definitions::{AlertRule, Definitions, Mute},
+    definitions::{Definitions, Mute},
     device::Device,
     extension::Group,
     groups::GroupReading,
     rules::Rules,
 };
-use rollcall_types::{ClientId, ClusterTime, formats};
+use rollcall_types::{ClientId, ClusterTime};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -57,27 +57,6 @@ pub enum FleetCommand {
     RestoreGroups { part: u32, rule: u32, groups: Vec<(Arc<str>, Group)> },
     /// Adds the causes of one rule's fleet-wide alert from a backup. It is a part like those of the groups.
     RestoreCauses { part: u32, rule: u32, causes: Causes },
-}
-
-impl FleetCommand {
-    /// Returns the oldest format version that can encode this command.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        match self {
-            FleetCommand::RetireClient(_) | FleetCommand::ForgetClient(_) => formats::DECOMMISSIONING,
-            FleetCommand::Define(definitions) => {
-                definitions.rules.iter().map(AlertRule::format_version).fold(formats::FLEETS, u8::max)
-            }
-            FleetCommand::RestoreDefinitions { rules, .. } => rules.format_version(),
-            FleetCommand::SetMutes { .. } => 9,
-            FleetCommand::EnableDetails { .. }
-            | FleetCommand::SetCauses { .. }
-            | FleetCommand::EvaluateGroups { .. }
-            | FleetCommand::RestoreGroups { .. }
-            | FleetCommand::RestoreCauses { .. } => formats::ALERT_DETAILS,
-            _ => formats::FLEETS,
-        }
-    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use crate::{
     flag::ExtendedFlag,
 };
 use rollcall_expression::{ClientInfo, PatternError, TextPattern};
-use rollcall_types::{ClientId, formats};
+use rollcall_types::ClientId;
 use serde::{Deserialize, Serialize};
 
 /// Each device has one bit per fleet.
@@ -174,10 +174,6 @@ impl AlertRule {
 
     pub(crate) fn is_share_below(&self, devices: FleetCounts, basis_points: u16) -> bool {
         devices.online * 10_000 < self.covered(devices) * u64::from(basis_points)
-    }
-
-    pub(crate) fn format_version(&self) -> u8 {
-        if self.options == RuleOptions::default() { formats::FLEETS } else { formats::ALERT_DETAILS }
     }
 }
 

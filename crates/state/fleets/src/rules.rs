@@ -8,7 +8,7 @@ use crate::{
     directory::{Context, Directory},
     extension::Extension,
 };
-use rollcall_types::{ClusterTime, formats};
+use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -92,11 +92,6 @@ impl Rules {
 
     pub(crate) fn current(&self) -> impl Iterator<Item = &KnownRule> {
         self.all.iter().filter(|known| known.ended.is_none())
-    }
-
-    /// Returns the oldest format version that can encode the rules, without their extensions.
-    pub(crate) fn format_version(&self) -> u8 {
-        self.all.iter().map(|known| known.rule.format_version()).fold(formats::FLEETS, u8::max)
     }
 
     /// Returns `None` if the rule has ended.

@@ -16,7 +16,7 @@ use crate::{
     silence::Period,
     update::{Cause, Members},
 };
-use rollcall_types::{ClientId, ClusterTime, Owner, formats};
+use rollcall_types::{ClientId, ClusterTime, Owner};
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
@@ -64,13 +64,12 @@ impl FleetState {
         self.catalog.revision
     }
 
-    /// Returns the state that the encoding of `self` omits. If there is any, both need format 10.
+    /// Returns the state that the encoding of `self` omits.
     #[must_use]
     pub fn extensions(&self) -> Option<RuleExtensions<'_>> {
         let extended = self.rules.all.iter().filter(|known| known.extension != Extension::default());
         let extensions: Vec<_> = extended.map(|known| (known.key, Cow::Borrowed(&known.extension))).collect();
-        let is_needed = !extensions.is_empty() || self.rules.format_version() >= formats::ALERT_DETAILS;
-        is_needed.then_some(RuleExtensions(extensions))
+        (!extensions.is_empty()).then_some(RuleExtensions(extensions))
     }
 
     pub fn set_extensions(&mut self, extensions: RuleExtensions<'_>) {

@@ -2,7 +2,7 @@
 //! new format version.
 
 use crate::{DeviceKey, Identity, Properties};
-use rollcall_types::{ClientId, formats};
+use rollcall_types::ClientId;
 use serde::{Deserialize, Serialize};
 
 /// The changes in one log entry.
@@ -20,10 +20,9 @@ pub enum IdentityChange {
     Delete,
     /// Stores an identity from a backup, without checking the limit.
     Restore(Identity),
-    /// Like `Put`, but keeps the stored properties that the update does not name. Since [`formats::PROPERTY_MERGES`].
+    /// Like `Put`, but keeps the stored properties that the update does not name.
     Merge(IdentityUpdate),
-    /// Like `Put`, or like `Merge` if `merge` is set, and also sets or removes the user name. Since
-    /// [`formats::IDENTITY_USERNAMES`].
+    /// Like `Put`, or like `Merge` if `merge` is set, and also sets or removes the user name.
     PutWithUsername {
         update: IdentityUpdate,
         merge: bool,
@@ -68,28 +67,6 @@ pub enum IdentityOutcome {
     Full,
     /// A merge would give the identity too many properties.
     TooManyProperties,
-}
-
-impl IdentityCommand {
-    /// Returns the oldest format version that can represent the command.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        self.changes.iter().map(|(_, change)| change.format_version()).fold(formats::IDENTITIES, u8::max)
-    }
-}
-
-impl IdentityChange {
-    /// Returns the oldest format version that can represent the change.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        match self {
-            Self::PutWithUsername { .. } | Self::Restore(Identity { username: Some(_), .. }) => {
-                formats::IDENTITY_USERNAMES
-            }
-            Self::Merge(_) => formats::PROPERTY_MERGES,
-            Self::Put(_) | Self::Delete | Self::Restore(_) => formats::IDENTITIES,
-        }
-    }
 }
 
 impl IdentityOutcome {

@@ -25,7 +25,7 @@ pub struct DeviceKey(#[serde(with = "serde_bytes")] Box<[u8]>);
 pub struct Identity {
     pub enabled: bool,
     /// The only user that may connect under this client id. Since
-    /// [`rollcall_types::formats::IDENTITY_USERNAMES`].
+    /// format 10.
     pub username: Option<String>,
     pub primary_key: DeviceKey,
     pub secondary_key: DeviceKey,
@@ -95,7 +95,7 @@ impl DeviceKey {
     }
 
     /// Returns the stored form of a missing key, which is too short for a key. The bytes must be random, because
-    /// releases before [`rollcall_types::formats::KEYLESS_IDENTITIES`] would verify tokens with them.
+    /// releases before format 9 would verify tokens with them.
     #[must_use]
     pub fn absent(random: [u8; *KEY_BYTES.start() - 1]) -> Self {
         DeviceKey(random.into())

@@ -2,7 +2,7 @@
 
 use crate::{Identity, IdentityChange, IdentityCommand, IdentityOutcome, IdentityUpdate, PROPERTIES_MAX, Precondition};
 use rollcall_search::SortedMap;
-use rollcall_types::{ClientId, formats};
+use rollcall_types::ClientId;
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
@@ -155,13 +155,6 @@ impl IdentityState {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
-    }
-
-    /// Returns the oldest format version that can represent the state. It visits all identities.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        let has_username = self.by_client.values().any(|identity| identity.username.is_some());
-        if has_username { formats::IDENTITY_USERNAMES } else { formats::IDENTITIES }
     }
 
     #[must_use]

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use rollcall_types::{InboxGroup, Message};
 
 use crate::command::{
-    Command, DirectMessage, InboxMaintenance, Operation, Progress, Publish, RepublishAction, Restore, Step,
-    Subscription,
+    Command, DirectMessage, InboxMaintenance, Operation, Progress, Publish, RepublishAction, Step, Subscription,
 };
 use crate::query::LogPosition;
 use crate::recipients::Recipients;
@@ -38,57 +37,6 @@ impl LogPosition {
 }
 
 impl Step {
-    /// Returns true if releases older than storage format 10 cannot decode this command.
-    #[must_use]
-    pub fn needs_format_10(&self) -> bool {
-        matches!(
-            self,
-            Step::Maintenance(InboxMaintenance::ExtendSessions(_) | InboxMaintenance::SetConfiguredLimits(_))
-        )
-    }
-
-    /// Returns true if releases older than storage format 8 cannot decode this command.
-    #[must_use]
-    pub fn needs_format_8(&self) -> bool {
-        match self {
-            Step::Batch(batch) => batch.operations.iter().any(Operation::needs_format_8),
-            Step::Maintenance(InboxMaintenance::Restore(part)) => part.has_suspensions(),
-            Step::Maintenance(InboxMaintenance::Spool(change)) => change.needs_format_8(),
-            Step::Maintenance(step) => {
-                matches!(
-                    step,
-                    InboxMaintenance::ChangeSuspensions(..)
-                        | InboxMaintenance::SetUserLimits { .. }
-                        | InboxMaintenance::SetPatternRoutes(_)
-                        | InboxMaintenance::RoutesConfirmed(_)
-                        | InboxMaintenance::SetIdentity(..)
-                )
-            }
-        }
-    }
-
-    /// Returns true if releases older than storage format 7 cannot decode this command.
-    #[must_use]
-    pub fn needs_format_7(&self) -> bool {
-        match self {
-            Step::Batch(batch) => batch.operations.iter().any(Operation::needs_format_7),
-            Step::Maintenance(InboxMaintenance::Ingest(take)) => {
-                take.messages.iter().any(|one| one.to.needs_format_7())
-            }
-            Step::Maintenance(InboxMaintenance::Restore(part)) => part.has_conditions(),
-            Step::Maintenance(
-                InboxMaintenance::SetPolicy(_)
-                | InboxMaintenance::Transfer(_)
-                | InboxMaintenance::Unpark(..)
-                | InboxMaintenance::DropsReported(_)
-                | InboxMaintenance::Subscribe(_)
-                | InboxMaintenance::Spool(_)
-                | InboxMaintenance::SetQueueQos0(_),
-            ) => true,
-            Step::Maintenance(_) => false,
-        }
-    }
-
     pub(crate) fn for_each_message<'a>(&'a self, mut visit: impl FnMut(&'a Arc<Message>)) {
         match self {
             Step::Batch(batch) => batch.operations.iter().for_each(|one| one.for_each_message(&mut visit)),
@@ -101,41 +49,7 @@ impl Step {
     }
 }
 
-impl Restore {
-    /// Returns true if a subscription is suspended, which needs storage format 8.
-    #[must_use]
-    pub fn has_suspensions(&self) -> bool {
-        self.sessions.iter().flat_map(|session| &session.subscriptions).any(Subscription::is_marked_suspended)
-    }
-
-    /// Returns true if a subscription has a `$where` condition, which needs storage format 7.
-    #[must_use]
-    pub fn has_conditions(&self) -> bool {
-        self.sessions.iter().flat_map(|session| &session.subscriptions).any(Subscription::has_condition)
-    }
-}
-
 impl Operation {
-    fn needs_format_8(&self) -> bool {
-        match self {
-            Operation::Subscribe(_, subscriptions) => subscriptions.iter().any(Subscription::is_marked_suspended),
-            _ => matches!(self, Operation::ChangeSuspensions(..) | Operation::Receipt(_) | Operation::Republish(_)),
-        }
-    }
-
-    fn needs_format_7(&self) -> bool {
-        match self {
-            Operation::Publish(publish) => publish.to.needs_format_7(),
-            Operation::Accept { publish, other_groups, .. } => {
-                let others = other_groups.iter().map(|(_, to)| to);
-                publish.iter().map(|publish| &publish.to).chain(others).any(Recipients::needs_format_7)
-            }
-            Operation::Subscribe(_, subscriptions) => subscriptions.iter().any(Subscription::has_condition),
-            Operation::Export(_) | Operation::RequireReadChecks => true,
-            _ => false,
-        }
-    }
-
     /// Returns the accept that an export contains, and any other operation as it is.
     #[must_use]
     pub fn without_exports(&self) -> &Operation {

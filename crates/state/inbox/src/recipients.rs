@@ -80,10 +80,6 @@ impl Recipients {
     fn has_conditions(&self) -> bool {
         !self.conditions.is_empty() || self.routes_index != LogIndex(0)
     }
-
-    pub(crate) fn needs_format_7(&self) -> bool {
-        matches!(self.choice, MemberChoice::Transferred | MemberChoice::Overflow) || self.has_conditions()
-    }
 }
 
 impl From<StoredRecipients<'_>> for Recipients {

@@ -20,12 +20,12 @@ use crate::parts::recent::RecentMap;
 use crate::queued_ids::{QueuedIds, is_will_id};
 use crate::recipients::Recipients;
 use crate::sequences::AppliedSequences;
+use crate::spool::Spools;
 use crate::spool::coverage::Coverage;
 use crate::spool::pinned::PinnedState;
 use crate::spool::placement::Placement;
 use crate::spool::resync::{Resyncs, RuleHistory};
 use crate::spool::source_state::SourceState;
-use crate::spool::{SpoolId, Spools};
 use crate::user_limits::UserLimits;
 
 /// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
@@ -118,36 +118,6 @@ enum Section {
     ConfiguredLimits(InboxLimits),
 }
 
-impl Sections {
-    /// Returns true if releases older than storage format 10 cannot decode the sections.
-    #[must_use]
-    pub fn needs_format_10(&self) -> bool {
-        self.0.iter().any(|section| matches!(section, Section::ConfiguredLimits(_)))
-    }
-
-    /// Returns true if releases older than storage format 8 cannot decode the sections.
-    #[must_use]
-    pub fn needs_format_8(&self) -> bool {
-        self.0.iter().any(|section| match section {
-            Section::Spools(spools) => spools.all().keys().any(SpoolId::needs_format_8),
-            _ => matches!(
-                section,
-                Section::Suspended(_)
-                    | Section::UserLimits(_)
-                    | Section::Resyncs(_)
-                    | Section::Coverage(_)
-                    | Section::Sources(_)
-                    | Section::Pinned(_)
-                    | Section::RuleHistory(_)
-                    | Section::Placements(_)
-                    | Section::Announcements(_)
-                    | Section::InitialLoads(_)
-                    | Section::Republished(_)
-            ),
-        })
-    }
-}
-
 impl Snapshot {
     /// Returns the data that is stored after the snapshot, or `None` while the group still uses storage format 6.
     #[must_use]
@@ -167,10 +137,8 @@ impl Snapshot {
         sections.extend(self.requires_read_checks.then_some(Section::ReadChecks));
         sections.extend(self.detached_at.clone().map(Section::QueueQos0));
 
-        // The stored outcome of an attach needs format 8 too, and the section marks the snapshot as such.
-        let mut outcomes = self.last_batches.values().flat_map(|(_, outcomes)| outcomes);
         let suspended = self.inboxes.suspended();
-        if !suspended.is_empty() || outcomes.any(|one| matches!(one, Outcome::AttachedWithSuspensions { .. })) {
+        if !suspended.is_empty() {
             sections.push(Section::Suspended(suspended));
         }
 

@@ -28,23 +28,6 @@ pub struct Batch {
     pub operations: Vec<Operation>,
 }
 
-impl PartitionCommand {
-    /// Returns the oldest format version that can encode this command.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        let batches = self.batches.iter().map(Batch::format_version);
-        batches.chain(self.housekeeping.iter().map(MaintenanceStep::format_version)).max().unwrap_or(1)
-    }
-}
-
-impl Batch {
-    /// Returns the oldest format version that can encode this batch.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        self.operations.iter().map(Operation::format_version).max().unwrap_or(1)
-    }
-}
-
 /// An operation that a node proposes for one client. The seven claims are encodings of [`crate::Claim`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Operation {
@@ -125,25 +108,6 @@ impl Operation {
                 | Operation::AlwaysDeferrableClaim { .. }
         )
     }
-
-    /// Returns the oldest format version that can encode this operation.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        match self {
-            Operation::Claim(_) | Operation::Release { .. } | Operation::Kick { .. } => 1,
-            Operation::ChangeKeepAlive { .. } => 2,
-            Operation::GuardedClaim(_) | Operation::ChangeSessionExpiry { .. } => 3,
-            Operation::SessionClaim(_) => 6,
-            Operation::ClaimWithHistory { .. }
-            | Operation::ChangeWatches(_)
-            | Operation::ChangeWillOwner { .. }
-            | Operation::ReportWill(_)
-            | Operation::DeferrableClaim(_)
-            | Operation::DeferrableClaimWithHistory(_)
-            | Operation::DeferrableClaimExcept { .. } => 8,
-            Operation::AlwaysDeferrableClaim { .. } => 9,
-        }
-    }
 }
 
 /// The connection details that a claim records.
@@ -210,18 +174,4 @@ pub struct RestoredInbox {
     pub node: NodeId,
     pub expiry_s: u32,
     pub expires_in_ms: u64,
-}
-
-impl MaintenanceStep {
-    /// Returns the oldest format version that can encode this maintenance command.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        match self {
-            MaintenanceStep::Fence { .. } | MaintenanceStep::FireWills { .. } | MaintenanceStep::Forget { .. } => 1,
-            MaintenanceStep::BoundFeed { .. } => 3,
-            MaintenanceStep::RealTime { .. } => 5,
-            MaintenanceStep::AdoptInbox(_) => 9,
-            MaintenanceStep::ExtendSessions(_) => 10,
-        }
-    }
 }

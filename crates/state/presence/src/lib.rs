@@ -11,9 +11,9 @@
 
 mod claim;
 mod command;
-mod compat;
 mod connection_facts;
 mod displaced;
+mod earlier_formats;
 mod expiry_scan;
 mod feed;
 mod history;
@@ -37,9 +37,9 @@ mod will_schedule;
 
 pub use claim::{Claim, ClaimKind};
 pub use command::{Batch, ClaimDetails, MaintenanceStep, Operation, PartitionCommand, RestoredInbox, WillReport};
-pub use compat::{FeedEntryV1, PartitionStateV1};
 pub use connection_facts::{ConnectionDetails, UnpackedConnectionDetails};
 pub use displaced::{REVOCATION_LISTED_MS, RevokedClaim, StoredRevocations};
+pub use earlier_formats::PartitionStateV1;
 pub use feed::{FEED_AGE_MS_MAX_DEFAULT, FEED_ENTRIES_MAX_DEFAULT, Feed, FeedEntry, FeedGap, Transition};
 pub use history::{ClaimHistory, PreviousWill, RECENT_WILL_MS};
 pub use last_transitions::{ClientSelection, LAST_TRANSITIONS_MAX, LastTransitions};

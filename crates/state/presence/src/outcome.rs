@@ -63,19 +63,6 @@ pub enum Outcome {
     },
 }
 
-impl Outcome {
-    /// Returns the oldest format version that can encode this outcome.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        match self {
-            Outcome::ClaimedWithHistory { .. } | Outcome::ClaimedWithWills { .. } | Outcome::Deferred { .. } => 8,
-            Outcome::SessionClaimed { .. } => 6,
-            Outcome::Changed => 2,
-            _ => 1,
-        }
-    }
-}
-
 /// A claim that was replaced in a takeover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReplacedClaim {

@@ -8,7 +8,6 @@ use crate::{
     displaced::{RETENTION_MS, RevokedClaims, StoredRevocations},
     expiry_scan::ExpiryScan,
     history::WillIndex,
-    record::Presence,
     records::Records,
     timeline::Timeline,
     will_schedule::WillSchedule,
@@ -80,14 +79,6 @@ impl PartitionState {
     #[must_use]
     pub fn with_real_time(self, real_time: RealTime) -> PartitionState {
         PartitionState { real_time, ..self }
-    }
-
-    /// Returns the oldest format version (at least 2) that can encode this state, ignoring the fields that snapshots
-    /// store in separate sections. Scans all records.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        let is_new = |record: &Record| matches!(record.presence, Presence::Returned { .. });
-        if self.records.values().any(is_new) { 3 } else { 2 }
     }
 
     /// Returns the epoch at which each client's session began, for a snapshot, or `None` if all are 0. Scans all

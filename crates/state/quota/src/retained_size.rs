@@ -7,7 +7,7 @@ const MEMORY_DIVISOR: u64 = 6;
 /// The disk holds a message several times: in the log, and in the old and the new snapshot.
 const DISK_DIVISOR: u64 = 16;
 const BYTES_MIN: u64 = 256 << 20;
-/// Release 0.5.0 cannot transfer or back up a partition's snapshot, which also holds its clients, beyond 1 GiB.
+/// Up to this size, the default follows the file system instead of the node's volume.
 const CAPPED_PARTITION_BYTES_MAX: u64 = 256 << 20;
 const BYTES_PER_MESSAGE: u64 = 256;
 
@@ -20,7 +20,7 @@ pub struct RetainedSize {
 
 impl RetainedSize {
     /// Returns the limits of the whole cluster. A node may hold every partition. `is_capped` keeps the defaults within
-    /// what release 0.5.0 can handle.
+    /// 256 MiB per partition.
     #[must_use]
     pub fn of_cluster(limits: &Limits, partitions: u16, node: NodeSize, is_capped: bool) -> RetainedSize {
         let cap = CAPPED_PARTITION_BYTES_MAX * u64::from(partitions.max(1));

@@ -2,7 +2,7 @@
 //! fields only at the end, and only with a new format version.
 
 use crate::{RetainedOrigin, WritePosition, WriterKey};
-use rollcall_types::{Message, MessageProperties, Owner, RetainedVersion, formats};
+use rollcall_types::{Message, MessageProperties, Owner, RetainedVersion};
 use serde::{Deserialize, Serialize};
 
 /// The changes to retained messages in one log entry, as batches from any number of nodes.
@@ -11,23 +11,6 @@ pub struct RetainedCommand {
     /// The leader's limits. They are part of the command so that all replicas apply the same limits.
     pub limits: RetainedLimits,
     pub batches: Vec<RetainedBatch>,
-}
-
-impl RetainedCommand {
-    /// Returns the format that the command needs, or `None` if every format can represent it.
-    #[must_use]
-    pub fn format_version(&self) -> Option<u8> {
-        let operations = self.batches.iter().flat_map(|batch| &batch.operations);
-        let needed = operations.filter_map(|operation| match operation {
-            RetainedOperation::Store(_) | RetainedOperation::Clear { .. } => None,
-            RetainedOperation::StoreOrdered(..) | RetainedOperation::AdvanceWriter(..) => {
-                Some(formats::RETAINED_WRITE_ORDER)
-            }
-            _ => Some(formats::RETAINED_VERSIONS),
-        });
-
-        needed.max()
-    }
 }
 
 /// The limits on retained messages in one partition. A value of 0 means unlimited.
@@ -80,7 +63,7 @@ impl RetainedOperation {
         }
     }
 
-    /// Like [`Self::from_message`], but keeps the order of the client's writes. Needs [`formats::RETAINED_WRITE_ORDER`].
+    /// Like [`Self::from_message`], but keeps the order of the client's writes.
     #[must_use]
     pub fn ordered(message: &Message, client_id: &str, position: WritePosition) -> RetainedOperation {
         // The properties of a message that clears its topic must not count towards a limit.
@@ -92,7 +75,7 @@ impl RetainedOperation {
         RetainedOperation::StoreOrdered(message, writer, position)
     }
 
-    /// Records the Unix time and the publisher, if the operation stores a message. Needs [`rollcall_types::formats::RETAINED_ORIGINS`].
+    /// Records the Unix time and the publisher, if the operation stores a message.
     pub fn set_origin(&mut self, at_ms: u64, client_id: &str) {
         if let RetainedOperation::Store(message)
         | RetainedOperation::StoreDelayed(message, _)

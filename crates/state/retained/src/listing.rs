@@ -1,7 +1,7 @@
 //! Lists and counts retained messages for operators, and merges the lists of all partitions in topic order.
 
 use crate::{
-    Page, PageLimits, RetainedCursor, RetainedOrigin, RetainedState,
+    PageLimits, RetainedCursor, RetainedOrigin, RetainedState,
     matching::{KeyMatch, match_key},
     topic_key::{SEPARATOR, key_of},
 };
@@ -19,7 +19,7 @@ pub struct TopicSelection<'a> {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ListedMessage {
     pub message: Message,
-    /// `None` for a message that was stored before [`rollcall_types::formats::RETAINED_ORIGINS`].
+    /// `None` for a message that was stored before format 8.
     pub origin: Option<RetainedOrigin>,
 }
 
@@ -81,14 +81,6 @@ impl RetainedState {
 }
 
 impl RetainedListing {
-    /// Converts the reply of a node whose release has no listings.
-    #[must_use]
-    pub fn from_page(page: Page, prefix: &str) -> Self {
-        let selected = page.messages.into_iter().filter(|message| message.topic.starts_with(prefix));
-        let messages: Vec<_> = selected.map(|message| ListedMessage { message, origin: None }).collect();
-        RetainedListing { count: messages.len() as u64, messages, next: page.next }
-    }
-
     /// Adds the listing of another partition from the same cursor. The result ends where the first of the two ends,
     /// because that partition's later topics are unknown, or else at a limit. Both limits must be at least 1.
     pub fn merge(&mut self, other: RetainedListing, messages_max: usize, payload_bytes_max: usize) {

@@ -17,15 +17,12 @@ mod refused;
 mod released_data;
 mod stored;
 
-use crate::common::{cli, next_message, outcome, size};
+use crate::common::{next_message, size};
 use crate::mesh_security::{accepts_clear_text, single_node_without_a_secret, wait_until_clear_text_is_rejected};
 use load::{Load, attempt};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Delivered, Version};
 use rollcall_test_cluster::{Cluster, Options, binary, deadline};
-use rollcall_test_cluster::{
-    config::{ADMIN, KEEP_WAY_BACK},
-    mqtt::user_connect,
-};
+use rollcall_test_cluster::{config::KEEP_WAY_BACK, mqtt::user_connect};
 use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -125,15 +122,6 @@ fn replace(cluster: &mut Cluster, place: usize, program: Option<&Path>, kept: &m
     }
 }
 
-/// Returns true if the node that started last accepts a change of format 10, which release 0.5.0 could not read.
-fn accepts_replica_change(cluster: &Cluster) -> bool {
-    let last = cluster.nodes.len() - 1;
-    let (code, text) = outcome(cli(cluster, (last, ADMIN), &["replicas", "3"]).output());
-
-    assert!(code == Some(0) || text.contains("rollcall: 409") || text.contains("rollcall: 404"), "{text}");
-    code == Some(0)
-}
-
 #[test]
 fn a_single_node_without_a_secret_is_upgraded_and_rolled_back() {
     let before = binary::rollcall_before();
@@ -185,7 +173,6 @@ fn a_rolling_upgrade_loses_nothing_acknowledged_or_is_refused() {
         return refused::assert_upgrade_is_refused(cluster, before.as_deref());
     }
 
-    let had_replica_changes = accepts_replica_change(&cluster);
     let had_clear_text = accepts_clear_text(&cluster.nodes[0]);
 
     // Nodes of one release alone are what each round begins and ends with. The first keeps a way back.
@@ -216,8 +203,6 @@ fn a_rolling_upgrade_loses_nothing_acknowledged_or_is_refused() {
 
             if program.is_none() {
                 let step = kept.step;
-                assert_eq!(accepts_replica_change(&cluster), had_replica_changes || !keep_way_back, "step {step}");
-
                 if *keep_way_back {
                     assert_eq!(accepts_clear_text(&cluster.nodes[0]), had_clear_text, "step {step}");
                 } else {

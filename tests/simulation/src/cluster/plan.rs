@@ -99,7 +99,7 @@ pub struct Plan {
     pub lease_ms: u32,
     /// What the file of each node says of it once that node was started again; `None`: the same.
     pub changed_lease_ms: Option<u32>,
-    /// The probability that a process closes its connections when its lease expires, as release 0.5.0 does.
+    /// The probability that a process closes its connections when its lease expires, instead of pausing them.
     pub without_pause_percent: u64,
     /// Client ids.
     pub clients: u64,

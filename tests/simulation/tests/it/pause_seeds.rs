@@ -1,4 +1,4 @@
-//! Random runs in which pauses meet takeovers, wills, leader changes, clock drift and nodes of release 0.5.0.
+//! Random runs in which pauses meet takeovers, wills, leader changes, clock drift and nodes that do not pause.
 
 use rollcall_contracts::mutants::Mutant;
 use rollcall_test_simulation::{Fault, Outcome, Plan, run, run_fleet};

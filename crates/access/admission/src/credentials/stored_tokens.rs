@@ -11,9 +11,6 @@ use rollcall_contracts::{Account, AccountOrigin};
 use rollcall_types::ClusterTime;
 use std::sync::Arc;
 
-/// Before format 9, a deadline moves with the wall clock while the version stays the same.
-const DEADLINE_CACHE_MS: u64 = 1_000;
-
 struct VerifiedToken {
     account: Arc<Account>,
     /// The version of the user data for which this entry is valid.
@@ -53,8 +50,7 @@ impl StoredTokens {
             ..holder
         });
 
-        let valid_until = deadline.map(|at| at.min(users.now().plus_ms(DEADLINE_CACHE_MS)));
-        self.0.insert(key, VerifiedToken { account: Arc::clone(&account), version, valid_until });
+        self.0.insert(key, VerifiedToken { account: Arc::clone(&account), version, valid_until: deadline });
         Some(account)
     }
 }

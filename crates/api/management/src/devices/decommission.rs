@@ -8,11 +8,11 @@ use crate::{call::Call, check::Report, clients::path_client_id, diagnosis::remov
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model::Decommissioned;
-use rollcall_cluster::{AuditAction, CertificateState, ClusterState, Condition, ManagedChange, Role};
+use rollcall_cluster::{AuditAction, CertificateState, Condition, ManagedChange, Role};
 use rollcall_contracts::ControlError;
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_identities::{Identity, IdentityChange};
-use rollcall_types::{ClientId, formats};
+use rollcall_types::ClientId;
 
 const INTERRUPTED_ERROR: &str = "the device may be only partly removed; repeat the request to finish";
 
@@ -47,10 +47,6 @@ pub(crate) async fn delete(call: &Call<'_>, text: &str) -> Result<Response<Bytes
 async fn make_plan(call: &Call<'_>, client_id: &ClientId) -> Result<Plan, Problem> {
     let deps = call.deps;
     deps.access.catch_up().await.map_err(|_| Problem::NO_QUORUM)?;
-    if call.read_state(ClusterState::format_version_in_use)? < formats::DECOMMISSIONING {
-        return Err(Problem::OLDER_MEMBERS);
-    }
-
     let client = deps.queries.presence(client_id.clone()).await?.client.map(|client| client.facts);
     let identity = deps.identities.get(client_id).await?;
     let fleets = deps.fleets.of_client(client_id).await?;

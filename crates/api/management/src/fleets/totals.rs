@@ -4,10 +4,8 @@ use crate::call::Call;
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model::FleetTotals;
-use rollcall_cluster::ClusterState;
 use rollcall_contracts::{FleetError, Fleets, Restriction};
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use rollcall_types::formats;
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Counts the devices that are in at least one fleet. A device in several fleets counts once.
@@ -17,10 +15,6 @@ use std::{collections::BTreeSet, sync::Arc};
     responses((status = 200, description = "success", body = FleetTotals)),
 )]
 pub(crate) async fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    if call.read_state(ClusterState::format_version_in_use)? < formats::FLEET_TOTALS {
-        return Err(Problem::OLDER_MEMBERS);
-    }
-
     let scan = count(Arc::clone(&call.deps.fleets), call.restriction().clone());
     let totals = call.worker.scan_fleets(scan).await??;
     Ok(json(StatusCode::OK, &totals))

@@ -6,18 +6,13 @@ use rollcall_contracts::FleetError;
 use rollcall_fleets::{Fleet, Selector};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_resources::fleet_definitions;
-use rollcall_types::formats;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Other tasks run after this many names.
 const NAMES_PER_STEP: usize = 4096;
 
-/// Sets `never_connected_users` for the fleets that select by user, once all nodes can report their users.
+/// Sets `never_connected_users` for the fleets that select by user.
 pub(crate) async fn add_to_counts(call: &Call<'_>, fleets: &mut [FleetCounts]) -> Result<(), Problem> {
-    if call.read_state(|state| state.format_version_in_use())? < formats::ROLL_CALLS {
-        return Ok(());
-    }
-
     let names: Vec<&str> = fleets.iter().map(|counts| counts.fleet.as_str()).collect();
     let found = never_connected(call, &names).await?;
     for counts in fleets {

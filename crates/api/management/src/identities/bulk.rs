@@ -3,7 +3,6 @@
 use super::{
     FULL, INVALID,
     effects::{self, Changes},
-    ensure_format_adopted,
     foreign_sessions::{self, FOREIGN_SESSION},
     json::{into_change, new_client_id, with_keys},
     merge_error,
@@ -162,7 +161,6 @@ impl<'a> Import<'a> {
 
         let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
-        ensure_format_adopted(self.call, &batch)?;
 
         let previewed = self.preview(&batch).await?;
         let is_changed = |at: &usize| previewed.get(*at) != Some(&IdentityOutcome::Unchanged);

@@ -17,13 +17,13 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use json::{into_change, new_client_id, summary};
 pub(super) use json::{with_keys, without_keys};
 use rollcall_api_model as api;
-use rollcall_cluster::{AuditAction, ClusterState, Condition};
+use rollcall_cluster::{AuditAction, Condition};
 use rollcall_contracts::IdentitiesUnavailable;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use rollcall_identities::{
     Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, KeyUpdate, PROPERTIES_MAX, Precondition,
 };
-use rollcall_types::{ClientId, PartitionId, formats};
+use rollcall_types::{ClientId, PartitionId};
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
@@ -44,16 +44,6 @@ const FULL: Problem = Problem::new(
 
 fn merge_error(client_id: &ClientId) -> String {
     format!("with its stored properties, {:?} would have more than {PROPERTIES_MAX}", client_id.as_str())
-}
-
-/// A node of an earlier release cannot decode a newer change.
-fn ensure_format_adopted(call: &Call<'_>, changes: &effects::Changes) -> Result<(), Problem> {
-    let needed = changes.iter().map(|(_, change)| change.format_version()).max().unwrap_or_default();
-    if needed > formats::MIN_SERVING_FORMAT && call.read_state(ClusterState::format_version_in_use)? < needed {
-        return Err(Problem::OLDER_MEMBERS);
-    }
-
-    Ok(())
 }
 
 /// Runs the query on every partition, and returns the pages in the order of the partitions.
@@ -168,7 +158,7 @@ pub(super) async fn put(
         return Err(DetailedProblem::new(FOREIGN_SESSION, session.describe_with_id()));
     }
 
-    let before = call.in_runtime(call.deps.identities.usage(&client_id)).await?;
+    let before = call.in_runtime(call.deps.identities.usage(&client_id)).await.map_err(Problem::from)?;
     let has_other_login = before.holder.is_some() && !before.identity.is_some_and(|identity| identity.has_keys());
     let status = match change(call, &client_id, update, AuditAction::PutDeviceIdentity, &summary).await? {
         IdentityOutcome::Created => StatusCode::CREATED,
@@ -214,7 +204,6 @@ async fn change(
     summary: &str,
 ) -> Result<IdentityOutcome, Problem> {
     let changes = [(client_id.clone(), change)];
-    ensure_format_adopted(call, &changes)?;
     call.record_audit(action, client_id.as_str(), summary).await?;
     let outcomes = call.in_runtime(call.deps.identities.change(changes.to_vec())).await?;
     effects::disconnect_excluded(call, &changes, &outcomes).await?;

@@ -67,7 +67,7 @@ impl ResourceKind for WebhookKind {
     }
 
     fn format_version(body: &Webhook) -> u8 {
-        if body.compress { 8 } else { 7 }
+        if body.compress { 11 } else { 10 }
     }
 
     fn compile(entries: Vec<(String, Webhook)>) -> Vec<String> {
@@ -282,7 +282,7 @@ fn the_uses_limits_format_and_roles_of_the_kind_are_enforced() {
     assert_eq!(refused("c", WebhookKind::example()), "409 the limit of 2 webhooks is reached; delete one first");
     assert_eq!(refused("a", json!({"url": "ftp://a"})), "422 url: must begin with http");
     assert!(refused("a", json!({"url": "http".repeat(50)})).ends_with("but the limit is 200"));
-    assert!(refused("a", json!({"url": "http://a", "compress": true})).contains("uses stored format 8"));
+    assert!(refused("a", json!({"url": "http://a", "compress": true})).contains("uses stored format 11"));
 
     node.caller.role = Role::Viewer;
     assert_eq!(node.delete("b"), Err(ResourceError::RoleTooLow));

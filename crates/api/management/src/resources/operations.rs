@@ -253,10 +253,7 @@ impl<'a> ResourceOperations<'a> {
     }
 
     fn require_format(&self, format: u8) -> Result<(), ResourceError> {
-        if self.read(ClusterState::format_version_in_use)? < format {
-            return Err(ResourceError::FormatNotAdopted(format));
-        }
-        Ok(())
+        self.read(|state| state.ensure_format_adopted(format))?.map_err(|_| ResourceError::FormatNotAdopted(format))
     }
 
     fn require(&self, role: Role) -> Result<(), ResourceError> {

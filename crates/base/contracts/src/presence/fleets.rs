@@ -40,7 +40,7 @@ pub trait Fleets: Send + Sync + 'static {
 
     async fn devices(&self, query: DeviceQuery) -> Result<Page<ListedDevice>, FleetError>;
 
-    /// Scans all members. The cluster must have adopted [`rollcall_types::formats::ROLL_CALLS`].
+    /// Scans all members.
     async fn roll_call(&self, query: RollCallQuery) -> Result<RollCall, FleetError>;
 
     /// Returns the users that a client record or a device identity names. It scans all of them, and needs the same
@@ -65,8 +65,7 @@ pub trait Fleets: Send + Sync + 'static {
     /// Removes members that are not online from all their fleets until they connect, and returns their number.
     async fn retire(&self, fleet: &str, devices: Retirement) -> Result<u64, FleetError>;
 
-    /// Removes a client from all its fleets until its next connect, even if it is online. Like the next method, it
-    /// needs [`rollcall_types::formats::DECOMMISSIONING`].
+    /// Removes a client from all its fleets until its next connect, even if it is online.
     async fn retire_client(&self, client_id: &ClientId) -> Result<(), FleetError>;
 
     /// Retires a client that is not online, and deletes its record unless it has a session.

@@ -1,13 +1,12 @@
 //! Defines rules, sinks and sources as kinds of resources. They share a file because each one refers to the others.
 
 use crate::integration::{
-    CompiledRule, MqttSinkSettings, RuleSettings, SinkSettings, SinkTarget, Sinks, SourceSettings, SourceTarget,
-    Sources, redaction, warnings,
+    CompiledRule, MqttSinkSettings, RuleSettings, SinkSettings, SinkTarget, Sinks, SourceSettings, Sources, redaction,
+    warnings,
 };
 use crate::{InvalidResource, RedactedField, ResourceKind, ResourceSnapshot, ResourceWarning, ResourceWrite};
 use rollcall_cluster::ResourceKey;
 use rollcall_topic_cache::Versioned;
-use rollcall_types::formats;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -37,10 +36,6 @@ impl ResourceKind for RuleKind {
 
     fn validate(rule: &RuleSettings) -> Result<(), InvalidResource> {
         rule.compile(String::new()).map(drop)
-    }
-
-    fn format_version(rule: &RuleSettings) -> u8 {
-        rule.format_version()
     }
 
     fn uses(rule: &RuleSettings) -> Vec<ResourceKey> {
@@ -105,19 +100,6 @@ impl ResourceKind for SinkKind {
         mqtt.source.iter().map(|source| ResourceKey::new(SourceKind::PATH, source)).collect()
     }
 
-    fn format_version(sink: &SinkSettings) -> u8 {
-        let has_newer_target = match sink.compile().map(|sink| sink.target) {
-            Ok(SinkTarget::Mqtt(mqtt)) => mqtt.has_bridge_fields(),
-            Ok(SinkTarget::Kafka(kafka)) => kafka.key_partitions.is_some() || kafka.tombstones,
-            Ok(SinkTarget::RocketMq(rocketmq)) => rocketmq.batch_requests,
-            Ok(SinkTarget::Postgres(_) | SinkTarget::Republish(_)) => true,
-            _ => false,
-        };
-
-        let has_newer_fields = sink.via_users.is_some() || sink.initial_load;
-        if has_newer_target || has_newer_fields { formats::CONNECTOR_SETTINGS } else { formats::RESOURCES }
-    }
-
     fn warnings(name: &str, sink: &SinkSettings, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
         let sinks = stored.compiled::<SinkKind>();
         let sources = stored.compiled::<SourceKind>();
@@ -165,13 +147,6 @@ impl ResourceKind for SourceKind {
 
     fn validate(source: &SourceSettings) -> Result<(), InvalidResource> {
         source.compile().map(drop)
-    }
-
-    fn format_version(source: &SourceSettings) -> u8 {
-        match source.compile().map(|source| source.target) {
-            Ok(SourceTarget::Mqtt(mqtt)) if mqtt.has_bridge_fields() => formats::CONNECTOR_SETTINGS,
-            _ => formats::RESOURCES,
-        }
     }
 
     fn warnings(name: &str, source: &SourceSettings, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {

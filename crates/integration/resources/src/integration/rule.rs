@@ -5,7 +5,6 @@ use crate::{InvalidResource, ResourceWarning, validate_resource_name};
 use rollcall_contracts::event_schema::{EVENTS, EventSchema};
 use rollcall_contracts::{EventKind, is_event_topic};
 use rollcall_rule_sql::{Clause, Dialect, Iteration, Options, Outcome, RuleError, Statement};
-use rollcall_types::formats;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use std::{collections::BTreeSet, sync::Arc};
@@ -61,11 +60,6 @@ pub struct CompiledRule {
 }
 
 impl RuleSettings {
-    pub(crate) fn format_version(&self) -> u8 {
-        let is_basic = RuleStatement::compile(&self.sql, self.dialect, "").is_ok_and(|rule| rule.parsed.is_basic());
-        if is_basic && self.keep_input_bytes.is_none() { formats::RESOURCES } else { formats::RULE_SQL }
-    }
-
     pub(crate) fn compile(&self, name: String) -> Result<CompiledRule, InvalidResource> {
         super::validate_remark(&self.remark)?;
         let statement = RuleStatement::compile(&self.sql, self.dialect, &name)?;

@@ -3,7 +3,6 @@
 use super::fleets::parse_patterns;
 use crate::{InvalidResource, ResourceKind};
 use rollcall_fleets::Pattern;
-use rollcall_types::formats;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -53,10 +52,6 @@ impl ResourceKind for ClientIdRuleKind {
         }
 
         parse_patterns("usernames", &body.usernames).map(drop)
-    }
-
-    fn format_version(_body: &ClientIdRuleBody) -> u8 {
-        formats::CLIENT_ID_RULES
     }
 
     fn compile(entries: Vec<(String, ClientIdRuleBody)>) -> UsernameIds {

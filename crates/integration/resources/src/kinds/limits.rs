@@ -7,7 +7,7 @@ use rollcall_cluster::{LIMITS_KIND, ResourceBody, Resources};
 use rollcall_quota::{
     LIMIT_KEYS, LimitOverrides, LimitScope, Limits, LimitsError, OVERRIDABLE_KEYS, check_overridable,
 };
-use rollcall_types::{QueuePolicy, formats};
+use rollcall_types::QueuePolicy;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -86,10 +86,6 @@ impl ResourceKind for LimitsKind {
         check_size("client_queue_bytes", overrides.client_queue_bytes.map(u64::from), CLIENT_QUEUE_BYTES_MIN)?;
 
         overrides.validate_with(&Limits::default(), 1).map_err(|error| invalid(&error))
-    }
-
-    fn format_version(_body: &LimitsBody) -> u8 {
-        formats::LIMIT_OVERRIDES
     }
 
     fn compile(mut entries: Vec<(String, LimitsBody)>) -> LimitOverrides {

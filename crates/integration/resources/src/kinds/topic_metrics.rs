@@ -1,7 +1,7 @@
 //! Defines the topic filters whose messages are counted, as a kind of resource.
 
 use crate::{InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, resource::filter_warning};
-use rollcall_types::{SHARE_PREFIX, check_topic_filter, formats};
+use rollcall_types::{SHARE_PREFIX, check_topic_filter};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -40,10 +40,6 @@ impl ResourceKind for TopicMetricKind {
 
     fn warnings(_name: &str, body: &TopicMetricBody, _stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
         filter_warning("filter", &body.filter).into_iter().collect()
-    }
-
-    fn format_version(_body: &TopicMetricBody) -> u8 {
-        formats::TOPIC_METRICS
     }
 
     fn compile(entries: Vec<(String, TopicMetricBody)>) -> Self::Compiled {

@@ -2,7 +2,6 @@
 
 use crate::{InvalidResource, ResourceKind};
 use rollcall_inbox::{USER_LIMITS_KIND, UserLimit, UserLimits};
-use rollcall_types::formats;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::num::{NonZeroU16, NonZeroU64};
@@ -70,10 +69,6 @@ impl ResourceKind for UserLimitKind {
         }
 
         Ok(())
-    }
-
-    fn format_version(_body: &UserLimitBody) -> u8 {
-        formats::USER_LIMITS
     }
 
     fn compile(entries: Vec<(String, UserLimitBody)>) -> UserLimits {

@@ -68,10 +68,10 @@ pub trait ResourceKind: 'static {
         Vec::new()
     }
 
-    /// Returns the oldest format version whose releases all understand this body. Override it when a release adds a
+    /// Returns a format whose releases all understand this body. Override it when a release adds a
     /// field or a kind, so that the cluster refuses the body until every member is upgraded.
     fn format_version(_body: &Self::Body) -> u8 {
-        formats::RESOURCES
+        formats::MIN_SERVING_FORMAT
     }
 
     /// Compiles the named bodies, which are ordered by their last change, oldest first.

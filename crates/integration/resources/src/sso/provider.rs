@@ -4,7 +4,6 @@ use super::SsoRule;
 use crate::{InvalidResource, ResourceKind};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use rollcall_cluster::{ApiToken, FLEET_KIND, ResourceKey};
-use rollcall_types::formats;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
@@ -159,10 +158,6 @@ impl ResourceKind for SsoProviderKind {
     fn uses(body: &SsoProvider) -> Vec<ResourceKey> {
         let fleets: BTreeSet<&String> = body.rules.iter().flat_map(|rule| rule.fleets.iter().flatten()).collect();
         fleets.into_iter().map(|name| ResourceKey::new(FLEET_KIND, name)).collect()
-    }
-
-    fn format_version(_body: &SsoProvider) -> u8 {
-        formats::RESTRICTED_TOKENS
     }
 
     fn compile(entries: Vec<(String, SsoProvider)>) -> SsoProviders {

@@ -46,16 +46,13 @@ fn a_field_that_implies_a_single_connection_overrides_the_stored_setting() {
 
 #[test]
 fn only_a_new_sink_defaults_to_a_single_connection() {
-    for (stored, expected, needed) in [
-        (json!({}), Some(true), 8),
-        (json!({"type": "mqtt"}), None, 7),
-        (json!({"single_connection": true}), Some(true), 8),
-    ] {
+    for (stored, expected) in
+        [(json!({}), Some(true)), (json!({"type": "mqtt"}), None), (json!({"single_connection": true}), Some(true))]
+    {
         let mut body = mqtt(json!({}));
         let write = ResourceWrite { name: "up", cluster_id: "c", now_ms: 0, stored: stored.as_object().unwrap() };
         SinkKind::complete(&mut body, &write);
         assert_eq!(body.get("single_connection").and_then(Value::as_bool), expected);
-        assert_eq!(SinkKind::format_version(&mqtt(Value::Object(body))), needed);
     }
 }
 

@@ -9,7 +9,6 @@ fn render(mut sink: Value, output: &Value) -> Result<Message, String> {
     sink["type"] = "republish".into();
     let settings = serde_json::from_value(sink).unwrap();
     SinkKind::validate(&settings).map_err(|error| format!("invalid {}", error.field))?;
-    assert_eq!(SinkKind::format_version(&settings), 8);
     let sinks = SinkKind::compile(vec![("out".into(), settings)]);
     sinks["out"].render(record("in/1", output.to_string())).map(|(_, _, sent)| Message::clone(&sent.message))
 }

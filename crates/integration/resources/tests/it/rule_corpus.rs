@@ -108,21 +108,6 @@ fn statements_of_the_manuals_give_their_documented_result() {
 }
 
 #[test]
-fn only_a_dialect_or_new_syntax_needs_format_8() {
-    for (sql, dialect, format) in [
-        ("SELECT UPPER(payload.a[0]) AS a FROM 't' WHERE qos > -1;", None, 7),
-        ("SELECT * FROM 't'", Some("rollcall"), 8),
-        ("SELECT qos + 1 AS a FROM 't'", None, 8),
-        ("SELECT * FROM 't' -- all", None, 8),
-        ("SELECT * FROM '$events/client/connected'", None, 8),
-    ] {
-        let rule = serde_json::from_value(json!({"sql": sql, "dialect": dialect, "sinks": ["a"]})).unwrap();
-        assert_eq!(RuleKind::format_version(&rule), format, "{sql}");
-        assert_eq!(json!(rule).get("dialect").is_some(), dialect.is_some());
-    }
-}
-
-#[test]
 fn each_element_of_foreach_is_a_record_with_its_own_id() {
     let message = record("t", "[1,2]");
     assert_eq!(

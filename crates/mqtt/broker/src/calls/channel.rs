@@ -5,7 +5,6 @@ use crate::peers::{
     call_batch::{AttemptId, CallBatch, CallItem, CallStep, ClockSample},
     wire::{PeerRequest, decode, encode},
 };
-use bytes::Bytes;
 use parking_lot::Mutex;
 use rollcall_contracts::{CallError, CallFailure, CallOutcome, DeviceCall, LeaseGate, SessionLinks};
 use rollcall_types::{BootTime, Incarnation, NodeId};
@@ -37,11 +36,6 @@ type Items = Vec<(AttemptId, CallItem)>;
 
 /// The response to a batch: the receiver's incarnation, if it is serving, and its clock.
 pub(super) type BatchReceipt = (Option<Incarnation>, u64);
-
-/// Appends a flag without which a node of release 0.5.0 sends no call that has a numeric id or none.
-pub(super) fn encode_receipt(receipt: BatchReceipt) -> Result<Bytes, String> {
-    encode(&(receipt, true))
-}
 
 pub(super) struct Channel {
     node: NodeId,

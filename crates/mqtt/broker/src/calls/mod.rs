@@ -6,7 +6,7 @@ mod local;
 mod remote;
 
 use crate::{
-    calls::{channel::encode_receipt, local::LocalCalls, remote::RemoteCalls},
+    calls::{local::LocalCalls, remote::RemoteCalls},
     connection::reply_matching::uncorrelated_topic,
     diagnostics::{
         denials::Requester,
@@ -102,7 +102,7 @@ impl Calls {
     }
 
     pub(crate) fn handle_batch(&self, batch: CallBatch) -> Result<Bytes, String> {
-        encode_receipt(self.remote.receive(batch))
+        crate::peers::wire::encode(&self.remote.receive(batch))
     }
 
     /// The caller needs the permissions that the same request and reply would need over MQTT.

@@ -37,10 +37,6 @@ pub struct ClusterConfig {
     pub pattern_routes: bool,
     /// Whether to write only formats of the release that the cluster came from, to allow a rollback.
     pub keep_way_back: bool,
-    /// Whether `keep_way_back` treats a new cluster as one from release 0.1.0, so that tests can create old data
-    /// without an old binary. It is set by `ROLLCALL_TEST_SIMULATE_UPGRADE=1`.
-    #[serde(skip)]
-    pub simulate_upgrade: bool,
     /// Whether a new cluster rejects clients until `rollcall restore` has restored a backup. It has no effect
     /// afterwards.
     pub await_restore: bool,
@@ -95,7 +91,6 @@ impl Default for ClusterConfig {
             filtered_feeds: true,
             pattern_routes: true,
             keep_way_back: false,
-            simulate_upgrade: false,
             await_restore: false,
             shared_seeds: false,
             secret: None,

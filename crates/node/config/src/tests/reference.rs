@@ -47,7 +47,6 @@ fn everything_set() -> Config {
         pattern_routes: plain.pattern_routes,
         keep_way_back: plain.keep_way_back,
         shared_seeds: plain.shared_seeds,
-        simulate_upgrade: plain.simulate_upgrade,
         await_restore: plain.await_restore,
         secret: Some(Secret::new("x")),
         secret_file: path(),

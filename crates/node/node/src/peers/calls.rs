@@ -42,7 +42,7 @@ impl PeerHandler for PeerCallDispatcher {
             Some(Kind::KeepAlive) => handle_keep_alive_change(&member.broker.data_plane, &call.payload).await,
             Some(Kind::Stream) => streams.handle_batch(call.from, call.payload),
             Some(Kind::Alarms) => alarms.handle_peer_request(),
-            Some(Kind::Statistics) => statistics.handle_peer_request(&call.payload),
+            Some(Kind::Statistics) => statistics.handle_peer_request(),
             Some(Kind::MonitoringArchive) => archive.handle_peer_request(&call.payload),
             Some(Kind::NodeStatus) => nodes.handle_status_request(),
             Some(Kind::NodeSettings) => nodes.handle_settings_request(),

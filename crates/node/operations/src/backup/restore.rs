@@ -173,9 +173,6 @@ impl RestoreJob {
 
         let (partitions, earlier) =
             tokio::time::timeout(PART_TIMEOUT, bootstrapped).await.map_err(|_| RestoreError::Unavailable)?;
-        if partitions != head.partitions {
-            self.wait_for_format(formats::REPARTITIONING).await?;
-        }
 
         match earlier {
             Some((other, _)) if other != backup => return Err(RestoreError::OtherBackup),
@@ -340,10 +337,8 @@ impl RestoreJob {
 
     async fn restore_fleets(&self, partition: PartitionId, commands: Vec<FleetCommand>) -> Result<(), RestoreError> {
         // The open alerts are sent again as soon as the restore ends, and should have their details by then.
-        let details = self.replication.fleets().details_command().filter(|_| !commands.is_empty());
+        let details = (!commands.is_empty()).then(|| self.replication.fleets().details_command());
         for command in commands.into_iter().chain(details) {
-            self.wait_for_format(command.format_version()).await?;
-
             let until = Instant::now() + PART_TIMEOUT;
             while self.replication.fleets().propose(partition, command.clone()).await.is_err() {
                 if Instant::now() >= until {
@@ -361,8 +356,6 @@ impl RestoreJob {
         identities: IdentityState,
         totals: &mut RestoreSummary,
     ) -> Result<(), RestoreError> {
-        self.wait_for_format(identities.format_version()).await?;
-
         let mut changes = identities.into_restored().peekable();
         while changes.peek().is_some() {
             let batch: Vec<_> = changes.by_ref().take(IDENTITIES_PER_BATCH).collect();

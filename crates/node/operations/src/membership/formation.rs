@@ -35,7 +35,7 @@ pub struct AdvertisedHello {
 
 impl AdvertisedHello {
     pub fn set(&self, hello: &Hello) -> Result<(), StartError> {
-        // The tail spares other nodes the call that `older_members.rs` needs for a node of an earlier release.
+        // The tail shows other nodes the release; see `older_members.rs`.
         let bytes = payload::encode_with_tail(hello, Some(&payload::CLUSTER_FORMAT_VERSION))
             .map_err(|e| StartError::Internal(e.to_string()))?;
         self.bytes.store(Arc::new(bytes));

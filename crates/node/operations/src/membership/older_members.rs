@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 /// Timeout for one response. A member that misses it counts as stopped.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for a member of an earlier release that is still starting, and cannot report its format yet.
+/// How long to wait for a member of the previous release that is still starting, and cannot report its format yet.
 const STARTING_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How often the members are checked again while the cluster lacks the format.
@@ -64,11 +64,15 @@ async fn find_older_member(mesh: &Mesh, cluster_id: &str, address: &str) -> Opti
         let (hello, readable_format) = payload::decode_with_tail::<Hello, u8>(&hello).ok()?;
 
         let is_member = hello.formed.is_some_and(|cluster| cluster.cluster_id == cluster_id);
-        if !is_member || readable_format >= Some(MIN_SERVING_FORMAT) {
+        if !is_member || readable_format > Some(MIN_SERVING_FORMAT) {
             return None;
         }
+        if readable_format < Some(MIN_SERVING_FORMAT) {
+            return Some(hello.name.0);
+        }
 
-        // Releases up to 0.5.0 name their format only in the reply to this call, which may ask about no group.
+        // `cluster.keep_way_back` may hold a member of the previous release at an older format. Only the reply to this
+        // call shows that.
         let reply = mesh.call_as_guest(address, Kind::ConfirmTerm as u32, Bytes::new(), RESPONSE_TIMEOUT).await;
         if let Some(writes) = reply.ok().and_then(rollcall_raft::writable_format_in_reply) {
             return (writes < u32::from(MIN_SERVING_FORMAT)).then_some(hello.name.0);

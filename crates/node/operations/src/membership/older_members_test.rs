@@ -84,10 +84,10 @@ impl PeerHandler for Member {
 
 #[tokio::test]
 async fn a_member_below_the_serving_format_is_named_with_both_ways_forward() {
-    for writes in [None, Some(6), Some(MIN_SERVING_FORMAT - 1)] {
-        let message = Member::writing(writes).check().await.unwrap_err().to_string();
+    for (format_in_hello, writes) in [(None, None), (None, Some(9)), (Some(MIN_SERVING_FORMAT), Some(9))] {
+        let message = Member { format_in_hello, ..Member::writing(writes) }.check().await.unwrap_err().to_string();
 
-        for words in ["beside old", "upgrade all members to 0.5.0 first", "stop all members"] {
+        for words in ["beside old", "upgrade all members to 0.6.0 first", "stop all members"] {
             assert!(message.contains(words), "{writes:?}: {message}");
         }
     }
@@ -95,13 +95,17 @@ async fn a_member_below_the_serving_format_is_named_with_both_ways_forward() {
 
 #[tokio::test]
 async fn a_member_of_the_previous_release_is_accepted() {
-    Member::writing(Some(MIN_SERVING_FORMAT)).check().await.unwrap();
+    let format = Some(MIN_SERVING_FORMAT);
+    Member { format_in_hello: format, ..Member::writing(format) }.check().await.unwrap();
 }
 
 /// That member exits by itself if `cluster.keep_way_back` holds it back.
 #[tokio::test]
 async fn a_member_of_this_release_is_accepted_whatever_it_writes() {
-    Member { format_in_hello: Some(MIN_SERVING_FORMAT), ..Member::writing(Some(6)) }.check().await.unwrap();
+    Member { format_in_hello: Some(payload::CLUSTER_FORMAT_VERSION), ..Member::writing(Some(6)) }
+        .check()
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

@@ -175,8 +175,7 @@ impl NodeMonitor {
             overrides::settings_in_force(&self.sources.settings, &self.config, &replica.read().state, &self.passwords);
 
         let partitions = self.partitions();
-        let is_capped = !groups.can_write_format(formats::NODE_SIZES);
-        let retained = self.sources.sizes.retained_size(&self.config.limits, partitions, is_capped);
+        let retained = self.sources.sizes.retained_size(&self.config.limits, partitions);
         derived_limits::fill_in(&mut settings, self.default_inbox_bytes(), retained);
 
         settings

@@ -80,12 +80,12 @@ impl MemberSizes {
         lowest..=highest
     }
 
-    /// Returns the cluster's limits on retained messages. Release 0.5.0 derived the defaults from the leader's own
-    /// size. They remain the minimum, so that an upgrade rejects no message that was accepted before.
+    /// Returns the cluster's limits on retained messages. The capped defaults for this node's own size are the minimum,
+    /// so that a small or unknown member rejects no message that was accepted before.
     #[must_use]
-    pub fn retained_size(&self, limits: &Limits, partitions: u16, is_capped: bool) -> RetainedSize {
+    pub fn retained_size(&self, limits: &Limits, partitions: u16) -> RetainedSize {
         let minimum = RetainedSize::of_cluster(limits, partitions, self.own, true);
-        let common = RetainedSize::of_cluster(limits, partitions, self.smallest(), is_capped);
+        let common = RetainedSize::of_cluster(limits, partitions, self.smallest(), false);
 
         RetainedSize { messages: common.messages.max(minimum.messages), bytes: common.bytes.max(minimum.bytes) }
     }
@@ -93,7 +93,7 @@ impl MemberSizes {
     /// Follows the members until the future is dropped.
     pub async fn run(self: Arc<Self>, replication: Arc<Replication>) {
         let groups = replication.groups();
-        groups.until_format_adopted(formats::NODE_SIZES).await;
+        groups.until_serving_format().await;
 
         let peers = Peers(Arc::clone(&replication));
         let mut reports = Reports::default();

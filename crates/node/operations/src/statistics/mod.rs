@@ -80,28 +80,18 @@ impl LoadSampler {
     }
 
     /// Returns this node's report, for a peer.
-    pub fn handle_peer_request(&self, payload: &[u8]) -> Result<Bytes, String> {
-        let request: ReportRequest = serde_json::from_slice(payload).map_err(|error| error.to_string())?;
-        let mut report = Report { current: self.current(), ..Report::default() };
-        if let Some(since_ms) = request.since_ms.filter(|_| !request.has_archive) {
-            let now_ms = wall_clock().unix_ms();
-            let own =
-                LOAD[0].read(&self.archive, Some(self.node_name.as_str()), now_ms.saturating_sub(HOUR_MS), now_ms);
-            report.latest_ms = own.keys().next_back().copied();
-            report.points = history::sums_after(&own, since_ms);
-        }
+    pub fn handle_peer_request(&self) -> Result<Bytes, String> {
+        let report = Report { current: self.current() };
 
         serde_json::to_vec(&report).map(Bytes::from).map_err(|error| error.to_string())
     }
 
     /// Returns the name of each other member, and its report if it responded.
-    async fn reports(&self, query: &StatisticsQuery) -> Vec<(String, Option<Report>)> {
+    async fn reports(&self) -> Vec<(String, Option<Report>)> {
         let mut calls = Vec::new();
         for (node, name) in self.peers.others() {
-            let since_ms = query.node.as_ref().is_none_or(|wanted| *wanted == name).then_some(query.since_ms);
-            let request = serde_json::to_vec(&ReportRequest { since_ms, has_archive: true }).unwrap_or_default();
             calls.push(async move {
-                let reply = self.peers.call(node, Kind::Statistics, request).await;
+                let reply = self.peers.call(node, Kind::Statistics, report::REQUEST.to_vec()).await;
                 (name, reply.and_then(|reply| serde_json::from_slice::<Report>(&reply).ok()))
             });
         }
@@ -113,12 +103,12 @@ impl LoadSampler {
 #[async_trait]
 impl Statistics for LoadSampler {
     async fn collect(&self, query: &StatisticsQuery) -> ClusterStatistics {
-        let (_, reports) = tokio::join!(self.archive.refresh(), self.reports(query));
+        let (_, reports) = tokio::join!(self.archive.refresh(), self.reports());
         let resolution = Resolution::covering(LOAD, query.range_s);
         let now_ms = wall_clock().unix_ms();
         let since_ms = query.since_ms.max(now_ms.saturating_sub(query.range_s.saturating_mul(1000)));
         let mut points = resolution.read(&self.archive, query.node.as_deref(), since_ms, now_ms);
-        let mut recent = LOAD[0].read(&self.archive, query.node.as_deref(), now_ms.saturating_sub(RECENT_MS), now_ms);
+        let recent = LOAD[0].read(&self.archive, query.node.as_deref(), now_ms.saturating_sub(RECENT_MS), now_ms);
 
         let mut nodes = vec![(self.node_name.clone(), self.current())];
         let mut unanswered = Vec::new();
@@ -128,8 +118,6 @@ impl Statistics for LoadSampler {
                 continue;
             };
 
-            report.add_to(&mut points, &name, resolution);
-            report.add_to(&mut recent, &name, LOAD[0]);
             nodes.push((name, report.current));
         }
 

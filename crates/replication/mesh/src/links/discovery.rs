@@ -82,16 +82,12 @@ async fn query_seed(links: &Links, seed: &str) {
     let Some(me) = links.local.identity() else { return };
 
     for reply in dial::dial_each(&links.local, seed, DIAL_TIMEOUT).await.into_iter().flatten() {
-        let Some(member) = reply.remote.filter(|remote| remote.cluster_id == me.cluster_id) else { continue };
-
-        // Releases up to 0.5.0 report no addresses.
-        let mut reported = reply.members;
-        if reported.is_empty() {
-            reported.push(MemberAddress { node: member.node_id.0, address: seed.to_owned() });
+        if reply.remote.is_none_or(|remote| remote.cluster_id != me.cluster_id) {
+            continue;
         }
 
         let missing = missing_peers(links);
-        for MemberAddress { node, address } in reported {
+        for MemberAddress { node, address } in reply.members {
             if missing.contains(&NodeId(node)) {
                 learn(links, NodeId(node), &address);
             }

@@ -3,13 +3,13 @@
 
 use crate::{
     config::RESTORE_PART_BYTES,
-    payload::{self, NEWEST_INBOX_FORMAT_VERSION, PayloadError},
+    payload::{self, PayloadError, SESSIONS_BACKUP_VERSION},
 };
 use rollcall_inbox::{
     InboxQueryResponse, InboxReadRequest, InboxState, Item, LogPosition, Query, Reader, Restore, RestoredDelivery,
     RestoredSession, SessionView, SourceState, SpoolId, mark_suspended,
 };
-use rollcall_types::{ClientId, Message, WallTime, formats};
+use rollcall_types::{ClientId, Message, WallTime};
 use serde::Serialize;
 use std::{collections::VecDeque, sync::Arc};
 
@@ -36,7 +36,7 @@ pub(crate) struct SessionParts {
     sessions: VecDeque<RestoredSession>,
     /// The messages still to be written, sorted in a way that preserves the message order of every inbox.
     queued: VecDeque<QueuedMessage>,
-    /// Each part ends with at most one of these. Releases before format 8 ignore it.
+    /// Each part ends with at most one of these.
     sources: Vec<(Arc<str>, SourceState)>,
 }
 
@@ -191,15 +191,7 @@ impl SessionParts {
 
         self.next_part_number += 1;
 
-        let version = if part.has_suspensions() {
-            NEWEST_INBOX_FORMAT_VERSION
-        } else if part.has_conditions() {
-            formats::QUEUE_POLICIES
-        } else {
-            formats::INBOXES
-        };
-
-        payload::encode_with_tail_as(version, &(self.taken_at, part), self.sources.pop().as_ref())
+        payload::encode_with_tail_as(SESSIONS_BACKUP_VERSION, &(self.taken_at, part), self.sources.pop().as_ref())
     }
 }
 
@@ -215,7 +207,7 @@ pub(crate) enum MessageLookup {
 /// `now`. Also returns the numbers of those sessions and messages.
 pub fn decode_sessions_part(bytes: &[u8], now: WallTime) -> Result<(Restore, [usize; 2]), String> {
     let (at, mut part): (WallTime, Restore) =
-        payload::decode_up_to(NEWEST_INBOX_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;
+        payload::decode_up_to(SESSIONS_BACKUP_VERSION, bytes).map_err(|error| error.to_string())?;
 
     // Two clusters share no other clock.
     let passed_ms = now.unix_ms().saturating_sub(at.unix_ms());
@@ -236,7 +228,7 @@ pub fn decode_sessions_part(bytes: &[u8], now: WallTime) -> Result<(Restore, [us
 
 /// Returns the name and the state of the source that a sessions part ends with, if any.
 pub fn decode_source_state(bytes: &[u8]) -> Result<Option<(Arc<str>, SourceState)>, String> {
-    let (_, body) = payload::split_version(bytes, NEWEST_INBOX_FORMAT_VERSION).map_err(|error| error.to_string())?;
+    let (_, body) = payload::split_version(bytes, SESSIONS_BACKUP_VERSION).map_err(|error| error.to_string())?;
     let decoded = payload::decode_body_with_tail::<(WallTime, Restore), (Arc<str>, SourceState)>(body);
     decoded.map(|(_, source)| source).map_err(|error| error.to_string())
 }

@@ -107,7 +107,7 @@ impl Feeds {
             _ => reads::read_local(&self.groups, partition, cursor, limits, FEED_LINGER).await,
         };
         let read = read.ok_or_else(|| format!("partition {partition} has no replica on this node"))?;
-        reads::encode_reply(&read, request.format).map_err(|e| e.to_string())
+        reads::encode_reply(&read).map_err(|e| e.to_string())
     }
 
     fn update_window(&self, partition: PartitionId, change: impl FnOnce(&mut FeedWindow)) {

@@ -9,7 +9,7 @@ use crate::{
 use bytes::Bytes;
 use prost::Message as _;
 use rollcall_contracts::UningestedWill;
-use rollcall_presence::{FeedEntry, FeedEntryV1, PartitionState, Transition};
+use rollcall_presence::{FeedEntry, PartitionState, Transition};
 use rollcall_proto::{Kind, ReadFeedReply, ReadFeedRequest};
 use rollcall_types::{Destination, Epoch, FeedPosition, GroupId, InboxGroup, LogIndex, NodeId, PartitionId, QoS};
 use std::{sync::Arc, time::Duration};
@@ -191,7 +191,7 @@ pub(super) async fn read_remote(
     }
 
     let reply = reply?;
-    let entries = reply.entries.iter().map(|bytes| decode_entry(bytes).map(Arc::new));
+    let entries = reply.entries.iter().map(|bytes| payload::decode_up_to(FEED_FORMAT_VERSION, bytes).map(Arc::new));
     let entries = entries.collect::<Result<Vec<_>, _>>().ok()?;
     let last = FeedPosition { index: LogIndex(reply.last_index), ordinal: reply.last_ordinal };
     Some(FeedRead { entries, gap: reply.gap, last, passed_epoch: reply.filtered.then_some(Epoch(reply.passed_epoch)) })
@@ -285,12 +285,12 @@ pub(super) fn decode_request(
 }
 
 /// Ends the reply early if its entries are large. A reply above the limit of calls between nodes would fail on every retry.
-pub(super) fn encode_reply(read: &FeedRead, format: u32) -> Result<ReadFeedReply, PayloadError> {
+pub(super) fn encode_reply(read: &FeedRead) -> Result<ReadFeedReply, PayloadError> {
     let mut entries = Vec::new();
     let mut bytes = 0;
     let mut last = read.last;
     for entry in &read.entries {
-        let encoded = encode_entry(entry, format)?;
+        let encoded = payload::encode_as(FEED_FORMAT_VERSION, &**entry)?;
         bytes += encoded.len();
         entries.push(Bytes::from(encoded));
 
@@ -313,22 +313,6 @@ pub(super) fn encode_reply(read: &FeedRead, format: u32) -> Result<ReadFeedReply
         filtered: read.passed_epoch.is_some(),
         passed_epoch: read.passed_epoch.filter(|_| last == read.last).unwrap_or_default().0,
     })
-}
-
-/// Encodes an entry for a reader that supports format versions up to `reads_up_to`. A reader that reports no version
-/// gets version 1.
-pub(crate) fn encode_entry(entry: &FeedEntry, reads_up_to: u32) -> Result<Vec<u8>, PayloadError> {
-    if reads_up_to < u32::from(FEED_FORMAT_VERSION) {
-        return payload::encode(&FeedEntryV1::from(entry));
-    }
-    payload::encode_as(FEED_FORMAT_VERSION, entry)
-}
-
-pub(crate) fn decode_entry(bytes: &[u8]) -> Result<FeedEntry, PayloadError> {
-    match payload::split_version(bytes, FEED_FORMAT_VERSION)? {
-        (1, body) => payload::decode_body::<FeedEntryV1>(body).map(FeedEntry::from),
-        (_, body) => payload::decode_body(body),
-    }
 }
 
 #[cfg(test)]
@@ -392,7 +376,7 @@ mod tests {
         let last = FeedPosition::end_of_entry(LogIndex(1));
         for (count, last_ordinal) in [(2, last.ordinal), (4, 1)] {
             let read = FeedRead::unfiltered((0..count).map(entry).map(Arc::new).collect(), last);
-            let reply = encode_reply(&read, u32::from(FEED_FORMAT_VERSION)).unwrap();
+            let reply = encode_reply(&read).unwrap();
             assert_eq!((reply.entries.len(), reply.last_ordinal), (2, last_ordinal));
         }
     }

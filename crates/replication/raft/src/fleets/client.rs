@@ -26,7 +26,7 @@ use rollcall_fleets::{
     Alert, AlertQuery, ClientFleets, DEVICES_PER_STEP, Definitions, DeviceQuery, FleetCommand, FleetCounts,
     FleetOutcome, FleetSummaries, FleetSummary, ListedDevice, Page, Retirement, RollCall, RollCallQuery, Selector,
 };
-use rollcall_types::{ClientId, GroupId, PartitionId, formats};
+use rollcall_types::{ClientId, GroupId, PartitionId};
 use std::{
     collections::BTreeSet,
     sync::{
@@ -78,12 +78,10 @@ impl FleetClient {
         Box::pin(async move { writes::propose(&self.groups, partition, command).await.map(|_| ()) })
     }
 
-    /// Returns the command that gives alerts their details, once the cluster has the format for it.
+    /// Returns the command that gives alerts their details.
     #[must_use]
-    pub fn details_command(&self) -> Option<FleetCommand> {
-        let format = self.groups.cluster().replica().read().state.format_version_in_use();
-        let console_url = self.groups.config().console_url.as_str();
-        (format >= formats::ALERT_DETAILS).then(|| FleetCommand::EnableDetails { console_url: console_url.into() })
+    pub fn details_command(&self) -> FleetCommand {
+        FleetCommand::EnableDetails { console_url: self.groups.config().console_url.as_str().into() }
     }
 
     /// Handles a peer's request locally. It is never forwarded, so it cannot loop between nodes.

@@ -149,8 +149,8 @@ fn due_commands(client: &FleetClient, hosted: &HostedPartition, now: ClusterTime
     let wanted = client.current();
     let mutes = current_mutes(&client.groups, &wanted);
     let lacks_details = hosted.replica().read().state.fleets.lacks_details(&client.groups.config().console_url);
-    if lacks_details && let Some(command) = client.details_command() {
-        return vec![command];
+    if lacks_details {
+        return vec![client.details_command()];
     }
 
     let applied = hosted.replica().read();

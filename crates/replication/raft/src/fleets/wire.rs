@@ -30,7 +30,6 @@ pub(super) enum Query {
     Client(ClientId),
     Unmatched(String, Selector),
     Union(BTreeSet<String>),
-    /// Since [`rollcall_types::formats::ROLL_CALLS`], like `Users`.
     RollCall {
         query: Box<RollCallQuery>,
         after: Option<ClientId>,
@@ -38,7 +37,6 @@ pub(super) enum Query {
     Users {
         after: Option<ClientId>,
     },
-    /// Since [`rollcall_types::formats::ALERT_DETAILS`], like `Causes`.
     Tallies(TallyCursors),
     /// Names an alert rule.
     Causes(String),

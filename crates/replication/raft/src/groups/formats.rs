@@ -18,7 +18,7 @@ impl Groups {
     /// Returns the newest format version that this node agrees to write. It is at least the version in use.
     #[must_use]
     pub fn format_version_max(&self) -> u8 {
-        let configured = self.config.format_version_max.min(CLUSTER_FORMAT_VERSION);
+        let configured = self.config.format_version_max.clamp(MIN_SERVING_FORMAT, CLUSTER_FORMAT_VERSION);
         configured.max(self.adopted_format.load(Ordering::SeqCst))
     }
 
@@ -39,8 +39,7 @@ impl Groups {
         self.can_write_format(MIN_SERVING_FORMAT)
     }
 
-    /// Waits until [`Self::has_serving_format`] is true. A task that writes without a lease must call this first, so that
-    /// the previous release can still open the data if the upgrade is abandoned.
+    /// Waits until [`Self::has_serving_format`] is true. A task that writes without a lease must call this first.
     pub async fn until_serving_format(&self) {
         self.until_format_adopted(MIN_SERVING_FORMAT).await;
     }

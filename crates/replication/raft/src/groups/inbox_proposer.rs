@@ -1,9 +1,9 @@
 //! Accepts proposals for an inbox group's log on its leader. `inboxes/entries.rs` merges them into log entries.
 
-use crate::{config::PROPOSE_ATTEMPT_TIMEOUT, groups::group::GroupHandle, payload::NEWEST_INBOX_FORMAT_VERSION};
+use crate::{config::PROPOSE_ATTEMPT_TIMEOUT, groups::group::GroupHandle};
 use bytes::Bytes;
 use rollcall_inbox::{InboxMaintenance, Operation, Step, StepOutcome};
-use rollcall_types::{InboxGroup, NodeId, formats};
+use rollcall_types::{InboxGroup, NodeId};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
@@ -40,8 +40,6 @@ pub(crate) struct Proposal {
     pub(crate) encoded: Bytes,
     /// The other inbox groups to which this proposal's messages must be relayed.
     pub(crate) targets: BTreeSet<InboxGroup>,
-    /// The oldest format version that can represent this proposal.
-    pub(crate) version: u8,
     /// True if it only connects, subscribes and disconnects clients. Messages do not wait for a commit round.
     pub(crate) may_wait_for_round: bool,
 }
@@ -75,18 +73,8 @@ impl Proposal {
             targets.extend(batch.operations.iter().flat_map(Operation::relay_targets));
         }
 
-        let version = if step.needs_format_10() {
-            formats::LIMIT_OVERRIDES
-        } else if step.needs_format_8() {
-            NEWEST_INBOX_FORMAT_VERSION
-        } else if step.needs_format_7() {
-            formats::QUEUE_POLICIES
-        } else {
-            formats::INBOXES
-        };
-
         let may_wait_for_round = matches!(step, Step::Batch(batch) if batch.operations.iter().all(is_session_change));
-        Some(Proposal { encoded, targets, version, may_wait_for_round })
+        Some(Proposal { encoded, targets, may_wait_for_round })
     }
 }
 

@@ -120,8 +120,7 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<HostedPartition>, metri
 
             // The feed limit is changed before fences are applied, so that the feed can hold the disconnects that they
             // cause.
-            let bound = feed_limit_step(&applied.state.presence, &fences, groups.config().feed_entries_max, now)
-                .filter(|step| groups.can_write_format(step.format_version()));
+            let bound = feed_limit_step(&applied.state.presence, &fences, groups.config().feed_entries_max, now);
             let mut steps: Vec<MaintenanceStep> = bound.into_iter().chain(fences).collect();
             steps.extend(due_steps(&applied.state.presence, now, keep_ms, are_wills_deferred(&groups, now)));
 

@@ -2,12 +2,11 @@
 
 use crate::groups::Groups;
 use rollcall_retained::RetainedLimits;
-use rollcall_types::formats;
 
 /// Returns one partition's limits. The leader writes them into each log entry, so all replicas agree.
 pub(crate) fn retained_limits(groups: &Groups) -> RetainedLimits {
     let config = groups.config();
     let Some(source) = &config.limit_source else { return config.retained };
 
-    source.retained_limits(!groups.can_write_format(formats::NODE_SIZES))
+    source.retained_limits()
 }

@@ -17,9 +17,7 @@ const CLAIM_APPLY_TIMEOUT: Duration = Duration::from_millis(100);
 pub(super) enum IdentityQuery {
     One(ClientId),
     Page(IdentityPageQuery),
-    /// Since [`rollcall_types::formats::IDENTITY_USAGE`].
     Usage(ClientId),
-    /// Since [`rollcall_types::formats::IDENTITY_PREVIEWS`].
     Preview(Vec<(ClientId, IdentityChange)>),
 }
 

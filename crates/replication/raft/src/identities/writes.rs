@@ -14,14 +14,13 @@ use rollcall_identities::{IdentityChange, IdentityCommand, IdentityOutcome};
 use rollcall_presence::{MaintenanceStep, PartitionCommand};
 use rollcall_proto::Kind;
 use rollcall_retained::RetainedCommand;
-use rollcall_types::{ClientId, GroupId, NodeId, PartitionId, formats};
+use rollcall_types::{ClientId, GroupId, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 
-/// The maximum size of one partition's identities before stored format 10. It leaves three quarters of the largest
-/// snapshot that release 0.5.0 accepts to clients and retained messages.
-const CAPPED_BYTES_MAX: u64 = 256 << 20;
+/// The maximum size of one partition's identities, if no limits are derived from the nodes' sizes.
+const DEFAULT_BYTES_MAX: u64 = 256 << 20;
 
 type Changes = Vec<(ClientId, IdentityChange)>;
 
@@ -41,10 +40,7 @@ pub(super) struct IdentityWriter {
 impl IdentityWriter {
     /// Returns one partition's limit. The leader writes it into each log entry, so all replicas agree.
     pub(super) fn bytes_max(&self) -> u64 {
-        match &self.groups.config().limit_source {
-            Some(source) if self.groups.can_write_format(formats::NODE_SIZES) => source.identity_bytes(),
-            _ => CAPPED_BYTES_MAX,
-        }
+        self.groups.config().limit_source.as_ref().map_or(DEFAULT_BYTES_MAX, |source| source.identity_bytes())
     }
 
     pub(super) async fn propose(

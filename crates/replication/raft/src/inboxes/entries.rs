@@ -137,12 +137,10 @@ fn encode_entry(
     let set_limits = limits.map(|limits| Step::Maintenance(InboxMaintenance::SetLimits(limits)));
     let step_count = usize::from(set_limits.is_some()) + steps.len();
 
-    // The entry needs the newest format version that any of its proposals needs.
-    let version = steps.iter().map(|step| step.proposal.version).max().unwrap_or(formats::INBOXES);
-
     // A command is encoded as its time, the number of its steps, and then the steps. The step that sets the limits,
     // if any, comes first.
-    let mut entry = payload::encode_with_tail_as(version, &(now, step_count), set_limits.as_ref())?;
+    let mut entry =
+        payload::encode_with_tail_as(payload::INBOX_FORMAT_VERSION, &(now, step_count), set_limits.as_ref())?;
     entry.reserve_exact(steps.iter().map(|step| step.proposal.encoded.len()).sum());
     for step in steps {
         entry.extend_from_slice(&step.proposal.encoded);
@@ -165,7 +163,6 @@ mod tests {
         waiting(Proposal {
             encoded: vec![0; bytes].into(),
             targets: [InboxGroup(target)].into(),
-            version: formats::INBOXES,
             may_wait_for_round: false,
         })
     }
@@ -183,7 +180,7 @@ mod tests {
             let limit = limits.map(|limits| Step::Maintenance(InboxMaintenance::SetLimits(limits)));
             let command =
                 Command { now: ClusterTime(1 << 40), steps: limit.into_iter().chain(steps.clone()).collect() };
-            let whole = payload::encode_as(formats::INBOXES, &command).unwrap();
+            let whole = payload::encode_as(payload::INBOX_FORMAT_VERSION, &command).unwrap();
             assert_eq!(encode_entry(command.now, limits, &proposed).unwrap(), whole);
         }
     }

@@ -13,7 +13,7 @@ use futures_util::future::{join_all, join4};
 use rollcall_cluster::Resources;
 use rollcall_contracts::WhenWoken;
 use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, USER_LIMITS_KIND};
-use rollcall_types::{InboxGroup, QueuePolicy, formats};
+use rollcall_types::{InboxGroup, QueuePolicy};
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 use tokio::{
     sync::mpsc,
@@ -146,13 +146,11 @@ fn has_had_override(groups: &Groups) -> bool {
     source.is_some_and(|source| source.revision(groups.cluster().replica.read().state.resources()) > 0)
 }
 
-/// Reads the cluster state, because [`Groups::can_write_format`] may not reflect its latest change yet.
 fn missing_configured_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxMaintenance> {
     let config = groups.config();
-    let format = groups.cluster().replica.read().state.format_version_in_use();
     let applied = hosted.replica().read().state.state.configured_limits();
 
-    let is_missing = format >= formats::LIMIT_OVERRIDES && applied != Some(config.inbox_limits);
+    let is_missing = applied != Some(config.inbox_limits);
     is_missing.then_some(InboxMaintenance::SetConfiguredLimits(config.inbox_limits))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! `machine` connects a replica to openraft.
 
-mod compat;
+mod earlier_formats;
 pub(crate) mod fleets;
 pub(crate) mod machine;
 pub(crate) mod partition;
@@ -390,26 +390,30 @@ impl ReplicatedState for rollcall_cluster::ClusterState {
         Some(Box::new(move |output: &mut dyn Write| output.write_all(&encoded?).map_err(malformed)))
     }
     fn encode(&self) -> Result<Vec<u8>, PayloadError> {
-        let Some(inboxes) = self.inbox_groups() else { return compat::encode_cluster(self) };
-        let whole = (self, self.access(), self.restore(), self.liveness(), self.real_time(), inboxes);
+        let version = self.format_version_in_use().max(formats::MIN_SERVING_FORMAT);
+        let head = (self, self.access(), self.restore(), self.liveness(), self.real_time());
+
+        // A cluster gets its inbox groups before anything that needs a section.
+        let Some(inboxes) = self.inbox_groups() else { return payload::encode_as(version, &head) };
         let sections = Some(self.sections()).filter(|sections| !sections.is_empty());
-        payload::encode_with_tail_as(self.format_version_in_use(), &whole, sections.as_ref())
+        payload::encode_with_tail_as(version, &(head, inboxes), sections.as_ref())
     }
     fn decode(bytes: &[u8]) -> Result<Self, PayloadError> {
         match payload::split_version(bytes, CLUSTER_FORMAT_VERSION)? {
-            (formats::REAL_TIME.., body) => {
+            (earlier_formats::CLUSTER_LAYOUT.., body) => {
                 let ((state, access, restore, liveness, real), inboxes, sections) =
                     payload::decode_body_with_tails::<(Self, _, _, _, _), _, _>(body)?;
                 let state = state.with_access(access).with_restore(restore).with_sections(sections.unwrap_or_default());
                 Ok(state.with_liveness(liveness).with_real_time(real).with_inbox_groups(inboxes))
             }
-            (version, body) => compat::decode_cluster(version, body),
+            (version, body) => earlier_formats::decode_cluster(version, body),
         }
     }
     fn decode_command(bytes: &[u8]) -> Result<Self::Command, PayloadError> {
         payload::decode_up_to(CLUSTER_FORMAT_VERSION, bytes)
     }
     fn encode_outcome(outcome: &Self::Outcome) -> Result<Vec<u8>, PayloadError> {
-        payload::encode_as(outcome.format_version(), outcome)
+        // Only the proposer of a newer change can get a newer outcome.
+        payload::encode_as(formats::MIN_SERVING_FORMAT, outcome)
     }
 }

@@ -1,29 +1,25 @@
 //! The replicated state of one partition: claims on client ids, retained messages, device identities and fleets. They
 //! share one log and one snapshot.
-//!
-//! For compatibility, retained messages are encoded as an optional tail after the presence data. Bytes without the tail
-//! remain readable, and the tail is omitted while nothing is retained. Only data with identities uses format 7,
-//! and only data with versions of retained messages, claim histories, watches, will reports or fleets uses format 8.
-//! The order of retained writes needs format 9, and the user name of an identity needs format 10.
 
 use crate::{
     payload::{
-        self, COMMAND_FORMAT_VERSION, FORMAT_VERSION, PARTITION_FORMAT_VERSION, PayloadError,
+        self, PARTITION_FORMAT_VERSION, PayloadError,
         stream::{self, Decoder},
     },
     replica::{
         DeferredEncoding, ReplicatedState,
-        compat::{self, PartitionHead},
+        earlier_formats::{self, PARTITION_LAYOUT},
         restore::{PartitionRestore, RestoreOutcome, RestorePart},
     },
 };
 use rollcall_fleets::{FleetCommand, FleetOutcome, FleetState, RuleExtensions};
 use rollcall_identities::{IdentityCommand, IdentityOutcome, IdentityState};
 use rollcall_presence::{
-    Outcome, PartitionCommand, PartitionLimits, PartitionState, StoredRevocations, TakeoverWills, Watches,
+    Outcome, PartitionCommand, PartitionLimits, PartitionState, SessionEpochs, StoredRevocations, TakeoverWills,
+    Watches,
 };
 use rollcall_retained::{RecentWriters, RetainedCommand, RetainedOutcome, RetainedState, TopicVersions};
-use rollcall_types::{ClusterTime, LogIndex, PartitionId, RealTime, formats};
+use rollcall_types::{ClusterTime, LogIndex, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, io::Write};
 
@@ -40,7 +36,11 @@ pub struct Partition {
     pub fleets: FleetState,
 }
 
-/// A part of a snapshot that was added in format 7 or later. This type is stored: add variants only at the end.
+/// What precedes the sections in a snapshot.
+pub(super) type PartitionHead =
+    (PartitionState, RetainedState, Option<PartitionRestore>, RealTime, Option<SessionEpochs>);
+
+/// An optional part of a snapshot. This type is stored: add variants only at the end.
 #[derive(Serialize, Deserialize)]
 enum Section<'a> {
     Identities(Cow<'a, IdentityState>),
@@ -112,47 +112,17 @@ impl Partition {
 
 impl PartitionEntry {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, PayloadError> {
-        // The entry is written in the oldest format that can represent all of its parts.
-        let of_retained = self.retained.format_version().unwrap_or(FORMAT_VERSION);
-        let of_identities = self.identities.as_ref().map_or(FORMAT_VERSION, IdentityCommand::format_version);
-        let needed = self.presence.format_version().max(of_retained).max(of_identities);
-        if let Some(fleets) = &self.fleets {
-            let head = (&self.presence, &self.retained, &self.restore, &self.identities);
-            return payload::encode_with_tail_as(needed.max(fleets.format_version()), &head, Some(fleets));
-        }
-        if needed >= formats::IDENTITIES {
-            return payload::encode_as(needed, &(&self.presence, &self.retained, &self.restore, &self.identities));
-        }
+        let head = (&self.presence, &self.retained, &self.restore, &self.identities);
 
-        // In the older formats, the retained messages and the restore are optional tails.
-        let has_retained = !self.retained.batches.is_empty();
-        let of_restore = if self.restore.is_some() { formats::RESTORES } else { FORMAT_VERSION };
-        let version = needed.max(of_restore);
-        payload::encode_with_tails(version, &self.presence, (has_retained, &self.retained), self.restore.as_ref())
+        payload::encode_with_tail_as(PARTITION_FORMAT_VERSION, &head, self.fleets.as_ref())
     }
-}
-
-/// Returns the oldest format version that can represent all of these outcomes.
-pub(crate) fn version_of_outcomes<'a>(outcomes: impl IntoIterator<Item = &'a Outcome>) -> u8 {
-    outcomes.into_iter().map(Outcome::format_version).max().unwrap_or(FORMAT_VERSION)
 }
 
 impl PartitionOutcome {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, PayloadError> {
-        let (version, body) = payload::split_version(bytes, COMMAND_FORMAT_VERSION)?;
-        if version >= formats::IDENTITIES {
-            let ((presence, retained, restore, identities), fleets) = payload::decode_body_with_tail(body)?;
-            return Ok(PartitionOutcome { presence, retained, restore, identities, fleets });
-        }
+        let (presence, retained, restore, identities, fleets) = payload::decode_up_to(PARTITION_FORMAT_VERSION, bytes)?;
 
-        let (presence, retained, restore) = payload::decode_body_with_tails(body)?;
-        Ok(PartitionOutcome {
-            presence,
-            retained: retained.unwrap_or_default(),
-            restore,
-            identities: Vec::new(),
-            fleets: None,
-        })
+        Ok(PartitionOutcome { presence, retained, restore, identities, fleets })
     }
 }
 
@@ -198,7 +168,6 @@ impl ReplicatedState for Partition {
     fn encode_to(&self, output: &mut dyn Write) -> Result<(), PayloadError> {
         let whole = (&self.presence, &self.retained, &self.restore_progress, self.presence.real_time());
         let mut sections = Vec::new();
-        let mut version = formats::SNAPSHOT_SECTIONS;
 
         if !self.identities.is_empty() {
             sections.push(Section::Identities(Cow::Borrowed(&self.identities)));
@@ -206,47 +175,34 @@ impl ReplicatedState for Partition {
 
         if self.retained.versions.generation() > 0 {
             sections.push(Section::RetainedVersions(Cow::Borrowed(&self.retained.versions)));
-            version = formats::RETAINED_VERSIONS;
         }
 
         if self.presence.watches().is_active() {
             sections.push(Section::Watches(Cow::Borrowed(self.presence.watches())));
             sections.extend(self.presence.stored_revocations().map(Section::Revocations));
-            version = formats::SCALE_OUT;
         }
 
         if self.presence.takeover_wills().is_active() {
             sections.push(Section::TakeoverWills(Box::new(Cow::Borrowed(self.presence.takeover_wills()))));
-            version = formats::SCALE_OUT;
         }
 
         if !self.fleets.is_unused() {
             sections.push(Section::Fleets(Box::new(Cow::Borrowed(&self.fleets))));
-            version = formats::FLEETS;
         }
 
         if !self.retained.writers.is_empty() {
             sections.push(Section::RetainedWriters(Cow::Borrowed(&self.retained.writers)));
-            version = formats::RETAINED_WRITE_ORDER;
         }
 
-        if let Some(extensions) = self.fleets.extensions() {
-            sections.push(Section::AlertRules(extensions));
-            version = formats::ALERT_DETAILS;
-        }
+        sections.extend(self.fleets.extensions().map(Section::AlertRules));
 
-        if sections.is_empty() {
-            return compat::encode_partition(&self.presence, &self.retained, self.restore_progress.as_ref(), output);
-        }
-
-        let version = version.max(self.identities.format_version());
-        stream::write_as(output, version, &(whole, self.presence.session_epochs(), sections))
+        stream::write_as(output, PARTITION_FORMAT_VERSION, &(whole, self.presence.session_epochs(), sections))
     }
 
     fn decode_from(input: &mut Decoder<'_>) -> Result<Self, PayloadError> {
         let (head, sections) = match input.version(PARTITION_FORMAT_VERSION)? {
-            formats::SNAPSHOT_SECTIONS.. => input.value::<(PartitionHead<_>, Vec<Section<'_>>)>()?,
-            version => (compat::decode_partition(version, input)?, Vec::new()),
+            PARTITION_LAYOUT.. => input.value::<(PartitionHead, Vec<Section<'_>>)>()?,
+            version => (earlier_formats::decode_partition(version, input)?, Vec::new()),
         };
 
         let (mut presence, retained, restore_progress, real_time, sessions) = head;
@@ -280,26 +236,18 @@ impl ReplicatedState for Partition {
     }
 
     fn decode_command(bytes: &[u8]) -> Result<PartitionEntry, PayloadError> {
-        let (version, body) = payload::split_version(bytes, COMMAND_FORMAT_VERSION)?;
-        if version >= formats::IDENTITIES {
-            let ((presence, retained, restore, identities), fleets) = payload::decode_body_with_tail(body)?;
-            return Ok(PartitionEntry { presence, retained, restore, identities, fleets });
+        let (version, body) = payload::split_version(bytes, PARTITION_FORMAT_VERSION)?;
+        if version < PARTITION_LAYOUT {
+            return earlier_formats::decode_partition_entry(body);
         }
-        let (presence, retained, restore) = payload::decode_body_with_tails(body)?;
-        Ok(PartitionEntry { presence, retained: retained.unwrap_or_default(), restore, identities: None, fleets: None })
+
+        let ((presence, retained, restore, identities), fleets) = payload::decode_body_with_tail(body)?;
+        Ok(PartitionEntry { presence, retained, restore, identities, fleets })
     }
 
     fn encode_outcome(outcome: &PartitionOutcome) -> Result<Vec<u8>, PayloadError> {
-        let of_presence = version_of_outcomes(outcome.presence.iter().flatten());
-        if !outcome.identities.is_empty() || outcome.fleets.is_some() || of_presence >= formats::IDENTITIES {
-            let PartitionOutcome { presence, retained, restore, identities, fleets } = outcome;
-            let version = of_presence.max(if fleets.is_some() { formats::FLEETS } else { formats::IDENTITIES });
-            return payload::encode_with_tail_as(version, &(presence, retained, restore, identities), fleets.as_ref());
-        }
+        let PartitionOutcome { presence, retained, restore, identities, fleets } = outcome;
 
-        let retained = (!outcome.retained.is_empty(), &outcome.retained);
-        let of_restore = if outcome.restore.is_some() { formats::RESTORES } else { FORMAT_VERSION };
-        let version = of_presence.max(of_restore);
-        payload::encode_with_tails(version, &outcome.presence, retained, outcome.restore.as_ref())
+        payload::encode_as(PARTITION_FORMAT_VERSION, &(presence, retained, restore, identities, fleets))
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     backup::state_reads::GroupStateReader,
     config::{FORWARD_HOPS_MAX, READ_ATTEMPT_TIMEOUT},
     groups::{hosted::HostedInboxes, term_check},
-    payload::{self, COMMAND_FORMAT_VERSION},
+    payload::{self, PARTITION_FORMAT_VERSION},
     reads::{displaced, wire},
     retained::queue::encode_retained_reply,
     writes::operations,
@@ -53,7 +53,7 @@ impl Replication {
                     let hosted = partition
                         .and_then(|p| self.groups.replica_of(p))
                         .ok_or_else(|| format!("group {} has no replica here", call.group))?;
-                    let batch = payload::decode_up_to(COMMAND_FORMAT_VERSION, &request.command);
+                    let batch = payload::decode_up_to(PARTITION_FORMAT_VERSION, &request.command);
                     let batch = batch.map_err(|e| e.to_string())?;
                     encode_response(&operations::encode_propose_reply(hosted.proposer.propose(batch).await))
                 }

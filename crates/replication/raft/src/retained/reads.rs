@@ -27,7 +27,7 @@ struct PageRequest {
     from: Option<RetainedCursor>,
 }
 
-/// Follows a [`PageRequest`] to request a listing. An earlier release ignores it and returns a page.
+/// Follows a [`PageRequest`] to request a listing.
 #[derive(Serialize, Deserialize)]
 struct ListRequest {
     prefix: String,
@@ -77,8 +77,8 @@ impl RetainedReader {
 
         let query = PageRequest { filter: selection.filter.to_owned(), from };
         let list = ListRequest { prefix: selection.prefix.to_owned(), limit };
-        let (page, _, listing) = self.read_remote(partition, query, Some(list)).await?;
-        Some(listing.unwrap_or_else(|| RetainedListing::from_page(page, selection.prefix)))
+        let (_, _, listing) = self.read_remote(partition, query, Some(list)).await?;
+        listing
     }
 
     async fn read_remote(

@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use prost::Message as _;
 use rollcall_cluster::{ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, ClusterState};
 use rollcall_proto::{Kind, ProposeReply, ProposeRequest, propose_reply};
-use rollcall_types::{GroupId, NodeId, formats};
+use rollcall_types::{GroupId, NodeId};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -134,8 +134,12 @@ impl ClusterClient {
             ClusterChange::FoundInboxes { .. }
             | ClusterChange::AdoptFormat { .. }
             | ClusterChange::AdoptConfinement { .. } => version <= self.groups.format_version_max(),
-            // Every member can read the format in use, and the format of the first release.
-            _ => version <= in_use.max(formats::FIRST_RELEASE),
+            ClusterChange::Manage(_)
+            | ClusterChange::Restore(_)
+            | ClusterChange::UpgradeHashes(_)
+            | ClusterChange::Verifiers(_) => version <= in_use,
+            // A cluster needs these before it has adopted any format.
+            _ => true,
         }
     }
 

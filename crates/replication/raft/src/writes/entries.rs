@@ -117,15 +117,9 @@ impl EntryWriter {
     /// Builds one log entry from as many waiting proposals as fit, and returns a future that commits it.
     fn next_entry(&self, waiting: &mut Vec<PendingProposal>) -> BoxFuture<'static, ()> {
         // Entries carry cluster time, which is converted to wall-clock time with an offset stored in the log. If that
-        // offset has drifted, this entry starts with a step that corrects it. The step is left out until all nodes
-        // support its storage format.
-        let mut maintenance_steps = Vec::new();
-        if let Some(ahead_ms) = self.replica.new_real_time_offset() {
-            let step = MaintenanceStep::RealTime { ahead_ms };
-            if self.groups.can_write_format(step.format_version()) {
-                maintenance_steps.push(step);
-            }
-        }
+        // offset has drifted, this entry starts with a step that corrects it.
+        let correction = self.replica.new_real_time_offset().map(|ahead_ms| MaintenanceStep::RealTime { ahead_ms });
+        let maintenance_steps = Vec::from_iter(correction);
 
         // The field `housekeeping` holds the entry's maintenance steps.
         let mut presence =

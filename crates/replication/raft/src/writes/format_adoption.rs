@@ -46,14 +46,10 @@ enum AdoptionError {
     Uncommitted,
 }
 
-/// Why the cluster will not get the minimum serving format without the operator.
+/// The cluster will not get the minimum serving format without the operator: this member is down, and running members
+/// of the previous release wait for it without a time limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AdoptionBlocked {
-    /// `cluster.keep_way_back` forbids this node to adopt it.
-    HeldBack,
-    /// This member is down, and running members of the previous release wait for it without a time limit.
-    MissingMember(NodeId),
-}
+pub struct AdoptionBlocked(pub NodeId);
 
 /// How an adoption treats a member that has served clients and does not respond.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,16 +101,13 @@ async fn wait_for_serving_format(
         if groups.cluster().replica.read().state.format_version_in_use() >= MIN_SERVING_FORMAT {
             continue;
         }
-        if is_current && groups.format_version_max() < MIN_SERVING_FORMAT {
-            return Err(AdoptionBlocked::HeldBack);
-        }
 
         // Members of the previous release keep serving meanwhile, but need this node for their majorities.
         if is_current
             && let AdoptionError::Unreachable(missing) = why
             && is_previous_release_running(groups).await
         {
-            return Err(AdoptionBlocked::MissingMember(missing));
+            return Err(AdoptionBlocked(missing));
         }
 
         let mut reason = format!("waiting for the cluster to adopt stored format {MIN_SERVING_FORMAT}: {why}");

@@ -12,8 +12,7 @@ use crate::{
         RETRY_DELAY,
     },
     groups::{Groups, proposer::ProposeResult},
-    payload::{self, COMMAND_FORMAT_VERSION},
-    replica::partition::version_of_outcomes,
+    payload::{self, PARTITION_FORMAT_VERSION},
     writes::encoded_size::operation_bytes,
 };
 use bytes::Bytes;
@@ -241,7 +240,7 @@ impl OperationQueue {
     /// timeout: the caller drops this future when the incarnation ends.
     async fn propose_with_retry(&self, batch: &Batch) -> Vec<Outcome> {
         let group = GroupId::partition(self.partition);
-        let encoded = match payload::encode_as(batch.format_version(), batch) {
+        let encoded = match payload::encode_as(PARTITION_FORMAT_VERSION, batch) {
             Ok(bytes) => Bytes::from(bytes),
             Err(error) => {
                 tracing::error!(%error, "cannot encode a batch of operations");
@@ -307,7 +306,7 @@ impl OperationQueue {
 fn decode_propose_reply(reply: &[u8]) -> ProposeResult {
     match ProposeReply::decode(reply).ok().and_then(|reply| reply.answer) {
         Some(propose_reply::Answer::Outcomes(bytes)) => {
-            let outcomes = payload::decode_up_to(COMMAND_FORMAT_VERSION, &bytes);
+            let outcomes = payload::decode_up_to(PARTITION_FORMAT_VERSION, &bytes);
             outcomes.map_or(ProposeResult::Unavailable, ProposeResult::Outcomes)
         }
         Some(propose_reply::Answer::LeaderHint(leader)) => ProposeResult::Redirect(NodeId(leader)),
@@ -319,7 +318,7 @@ fn decode_propose_reply(reply: &[u8]) -> ProposeResult {
 pub(crate) fn encode_propose_reply(answer: ProposeResult) -> ProposeReply {
     let unavailable = || propose_reply::Answer::Unavailable(String::new());
     let answer = match answer {
-        ProposeResult::Outcomes(outcomes) => match payload::encode_as(version_of_outcomes(&outcomes), &outcomes) {
+        ProposeResult::Outcomes(outcomes) => match payload::encode_as(PARTITION_FORMAT_VERSION, &outcomes) {
             Ok(bytes) => propose_reply::Answer::Outcomes(Bytes::from(bytes)),
             Err(_) => unavailable(),
         },

@@ -183,7 +183,7 @@ async fn a_node_that_is_not_serving_retains_no_message() {
 async fn a_will_repair_learns_that_a_later_connection_has_written() {
     let cluster = Cluster::with_inboxes(1, 1, 1).await;
     let replication = &cluster.node(1).replication;
-    timeout(WITHIN, replication.groups().until_format_adopted(formats::RETAINED_WRITE_ORDER)).await.unwrap();
+    timeout(WITHIN, replication.groups().until_serving_format()).await.unwrap();
 
     let retained = replication.retained();
     let publisher = RetainedPublisher { client_id: "c", position: Some(WritePosition::of_publish(Epoch(2))) };

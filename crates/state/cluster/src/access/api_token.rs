@@ -1,7 +1,7 @@
 //! Management API tokens. The cluster stores the hash of a token's secret, never the secret itself.
 
 use crate::{Restriction, Role};
-use rollcall_types::{WallTime, formats};
+use rollcall_types::WallTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -55,12 +55,6 @@ impl ApiToken {
     #[must_use]
     pub fn account_name(&self) -> String {
         self.sign_in.as_ref().map_or_else(|| format!("token:{}", self.id), SignIn::account_name)
-    }
-
-    /// Returns the oldest format version that can encode this token.
-    #[must_use]
-    pub fn format_version(&self) -> u8 {
-        if self.has_only_role() { formats::ACCESS_RULES } else { formats::RESTRICTED_TOKENS }
     }
 
     fn has_only_role(&self) -> bool {

@@ -198,32 +198,6 @@ impl AuditAction {
             AuditAction::DecommissionDevice => "decommission_device",
         }
     }
-
-    #[must_use]
-    pub fn format_version(self) -> u8 {
-        use AuditAction as A;
-
-        match self {
-            A::KickClient | A::DeleteSession | A::Subscribe | A::Unsubscribe | A::DeleteRetained | A::SetLogLevel => 2,
-            A::TakeBackup => 3,
-            A::RetryDeadLetters
-            | A::DeleteDeadLetters
-            | A::PutDeviceIdentity
-            | A::DeleteDeviceIdentity
-            | A::ImportDeviceIdentities
-            | A::ReadDeviceKeys => formats::RESOURCES,
-            A::StartRebalance
-            | A::CancelRebalance
-            | A::RefreshLogins
-            | A::TestConnection
-            | A::CompareSecrets
-            | A::SkipRecord
-            | A::ResyncSink
-            | A::ConfirmBackup
-            | A::RetireDevices => 8,
-            A::DecommissionDevice => formats::DECOMMISSIONING,
-        }
-    }
 }
 
 /// The length at which the texts of a [`ManagedChange::Note`] are truncated. All replicas must use the same value.
@@ -253,25 +227,14 @@ impl ManagedChange {
         ManagedChange::Note { deed: action, object: bounded(object), detail: bounded(detail) }
     }
 
-    /// Returns the oldest format version that can encode this change.
+    /// Returns the format that the cluster must have adopted for this change.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
-            ManagedChange::Note { deed, .. } => deed.format_version(),
-            ManagedChange::AddToken(token) => token.format_version(),
             ManagedChange::PutResource(put) => put.content.format_version(),
-            ManagedChange::DeleteResource(_) => formats::RESOURCES,
             ManagedChange::ChangeResources(batch) => batch.format_version(),
-            ManagedChange::ImportUsers(_) | ManagedChange::ImportPolicies(_) => formats::IMPORTS,
-            ManagedChange::SetPolicies(_) => formats::MANIFESTS,
-            ManagedChange::DeleteUsers(_) => formats::MANIFESTS,
-            ManagedChange::ChangeUsers(_) | ManagedChange::ReplacePolicies(_) => formats::MANIFESTS,
-            ManagedChange::PutRevocationList(_) | ManagedChange::DeleteRevocationList { .. } => {
-                formats::REVOCATION_LISTS
-            }
-            ManagedChange::SetReplicas { .. } => formats::REPLICA_CHANGES,
             ManagedChange::RotatePassword(_) | ManagedChange::EndPasswordOverlap { .. } => formats::PASSWORD_ROTATION,
-            _ => 2,
+            _ => formats::MIN_SERVING_FORMAT,
         }
     }
 

@@ -65,7 +65,7 @@ impl ResourceBatch {
     }
 
     pub(crate) fn format_version(&self) -> u8 {
-        self.puts().map(|put| put.content.format_version()).max().unwrap_or(formats::RESOURCES)
+        self.puts().map(|put| put.content.format_version()).max().unwrap_or(formats::MIN_SERVING_FORMAT)
     }
 
     /// Returns the affected kinds, for the audit log.

@@ -47,7 +47,7 @@ pub struct ResourceContent {
     pub body: ResourceBody,
     /// The resources that the body refers to. They cannot be deleted while it does.
     pub uses: BTreeSet<ResourceKey>,
-    /// The oldest format version whose releases all understand the body.
+    /// A format whose releases all understand the body.
     pub format: u8,
 }
 
@@ -55,7 +55,7 @@ impl ResourceContent {
     /// Returns the format version that the cluster must have adopted to store this content.
     #[must_use]
     pub fn format_version(&self) -> u8 {
-        self.format.max(formats::RESOURCES)
+        self.format.max(formats::MIN_SERVING_FORMAT)
     }
 }
 

@@ -107,10 +107,7 @@ impl ClusterState {
     }
 
     pub(crate) fn apply_managed_change(&mut self, change: ManagedChange) -> ChangeResult {
-        // A note that only adds an audit record fits the snapshots of every format.
-        if !matches!(change, ManagedChange::Note { deed, .. } if deed != AuditAction::ConfirmBackup) {
-            self.ensure_format_adopted(change.format_version())?;
-        }
+        self.ensure_format_adopted(change.format_version())?;
 
         let now = self.real_now();
         let max = self.policies_max();
@@ -263,7 +260,6 @@ impl ClusterState {
 
     /// Checks that the cluster can import this many new users.
     pub fn ensure_can_import_users(&self, new_users: usize) -> Result<(), ClusterRefusal> {
-        self.ensure_format_adopted(formats::IMPORTS)?;
         let fits = new_users <= self.users_max().saturating_sub(self.users.len());
         if fits { Ok(()) } else { Err(limit_reached(self.users_max())) }
     }
@@ -295,7 +291,6 @@ impl ClusterState {
 
     /// Returns what [`crate::ManagedChange::ImportPolicies`] would do.
     pub fn plan_policy_import(&self, import: &PolicyImport) -> Result<PolicyImportPlan, ClusterRefusal> {
-        self.ensure_format_adopted(formats::IMPORTS)?;
         let listed = self.policies();
         let stored = || listed.iter().filter(|policy| import.covers(policy));
         let others = listed.len() - stored().count();

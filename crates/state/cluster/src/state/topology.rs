@@ -3,7 +3,7 @@
 use crate::{
     ClusterState, FormedCluster, InboxGroups, KnownMember, Liveness, Member, ProcessIdentity, Silence, planner,
 };
-use rollcall_types::{GroupId, InboxGroup, Incarnation, LogIndex, NodeId, NodeName, Owner, PartitionId, formats};
+use rollcall_types::{GroupId, InboxGroup, Incarnation, LogIndex, NodeId, NodeName, Owner, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of voters that the cluster group needs to survive the loss of one.
@@ -187,12 +187,6 @@ impl ClusterState {
     #[must_use]
     pub fn preferred_leaders(&self, group: GroupId) -> &[NodeId] {
         let own = group.placement_partition().map_or(&[][..], |partition| self.replicas_of(partition));
-
-        // A node of the previous release would transfer a partition's leadership back.
-        if group.as_partition().is_some() && self.format_version_in_use() < formats::SHARED_LEADERS {
-            return own;
-        }
-
         planner::leader_order(self.placement(), own)
     }
 

@@ -63,19 +63,14 @@ fn only_initial_voters_may_bootstrap_a_log_and_only_once() {
 }
 
 #[test]
-fn groups_on_the_same_nodes_have_one_leader_and_partitions_join_in_format_10() {
+fn groups_on_the_same_nodes_have_one_leader() {
     let mut cluster = with_second_member(Cluster::founded(3, Vec::new()));
     for (partition, replicas) in [(PartitionId(1), vec![NEW, OLD]), (PartitionId(2), vec![OLD, NEW])] {
         assert_eq!(cluster.apply(ClusterChange::SetPlacement { partition, replicas }), ClusterOutcome::Done);
     }
     let leader = |group| cluster.state.preferred_leaders(group)[0];
     assert_eq!([0, 1, 2].map(|group| leader(GroupId::inbox_group(InboxGroup(group)))), [OLD, NEW, NEW]);
-    assert_eq!([0, 1, 2].map(|partition| leader(GroupId::partition(PartitionId(partition)))), [OLD, NEW, OLD]);
-
-    cluster.apply(found());
-    cluster.apply(ClusterChange::AdoptFormat { version: formats::SHARED_LEADERS, asked: [OLD, NEW].into() });
-    let leader = |partition| cluster.state.preferred_leaders(GroupId::partition(PartitionId(partition)))[0];
-    assert_eq!([0, 1, 2].map(leader), [OLD, NEW, NEW]);
+    assert_eq!([0, 1, 2].map(|partition| leader(GroupId::partition(PartitionId(partition)))), [OLD, NEW, NEW]);
 }
 
 #[test]

@@ -66,10 +66,6 @@ fn format_4_change_encoding_is_stable() {
         ("a predecessor", change(LivenessChange::Succeed { cluster_id: "00ff".to_owned() })),
     ];
 
-    for (_, change) in &changes {
-        assert_eq!(change.format_version(), 4);
-    }
-
     hold_in(4, "liveness", &changes);
     let mut cluster = Cluster::new();
     let mut states = vec![("unused", cluster.state.liveness().clone())];

@@ -23,7 +23,7 @@ fn set(cluster: &mut Cluster, request: u64, replicas: u8) -> ClusterOutcome {
 
 #[test]
 fn a_new_number_reaches_the_planner_is_audited_once_and_breaks_no_invariant() {
-    let mut cluster = with_format(formats::REPLICA_CHANGES);
+    let mut cluster = with_format(formats::MIN_SERVING_FORMAT);
     let before = cluster.state.clone();
 
     assert_eq!(set(&mut cluster, 1, 5), ClusterOutcome::Done);
@@ -37,18 +37,13 @@ fn a_new_number_reaches_the_planner_is_audited_once_and_breaks_no_invariant() {
 }
 
 #[test]
-fn the_number_stays_before_the_format_is_adopted_and_is_never_zero() {
-    let mut old = with_format(formats::REPLICA_CHANGES - 1);
-    assert_eq!(set(&mut old, 1, 5), ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
-    assert_eq!(old.state.settings().unwrap().replicas, 3);
-
-    let mut new = with_format(formats::REPLICA_CHANGES);
+fn the_number_is_never_zero() {
+    let mut new = with_format(formats::MIN_SERVING_FORMAT);
     assert_eq!(set(&mut new, 1, 0), ClusterOutcome::Refused(ClusterRefusal::InvalidPlacement));
 }
 
 #[test]
 fn the_encoding_of_the_change_is_stable() {
     let change = ManagedChange::SetReplicas { replicas: 5 };
-    assert_eq!(change.format_version(), 10);
     hold_in(10, "replica-changes", &[("the number of replicas is set", change)]);
 }

@@ -76,11 +76,10 @@ fn restored_item() -> RestoredItem {
 
 #[test]
 fn a_resource_is_refused_until_the_cluster_has_adopted_the_format_of_its_body() {
-    assert_eq!(Cluster::new().always(1, put("a", "{}", &[])), refused(ClusterRefusal::OlderMembers));
     let mut newer = resource("a", "{}", &[]);
-    newer.content.format = 8;
+    newer.content.format = 11;
     let newer = ManagedChange::PutResource(Box::new(newer));
-    assert_eq!(newer.format_version(), 8);
+    assert_eq!(newer.format_version(), 11);
     assert_eq!(with_format_7().always(1, newer), refused(ClusterRefusal::OlderMembers));
 }
 
@@ -202,14 +201,6 @@ fn a_restore_keeps_resources_and_their_order_of_change() {
 }
 
 #[test]
-fn a_cluster_without_format_7_refuses_to_restore_resources() {
-    let mut cluster = Cluster::new();
-    cluster.apply(begin());
-    assert_eq!(cluster.apply(accounts(vec![restored_item()])), refused(ClusterRefusal::OlderMembers));
-    assert_eq!(cluster.apply(complete()), ClusterOutcome::Restoring { next: 0 });
-}
-
-#[test]
 fn an_abandoned_restore_leaves_no_resources() {
     let mut cluster = with_format_7();
     let sections = cluster.state.sections();
@@ -224,7 +215,6 @@ fn the_stored_bytes_of_resources_do_not_change() {
     let both = [ResourceChange::Put(resource("b", "{}", &["a"])), ResourceChange::Delete(key("c"))];
     let changes = [("put", put("b", "{}", &["a"])), ("delete", delete("c")), ("batch", batch(both))];
     hold_in(7, "resource-changes", &changes);
-    assert!(changes.iter().all(|(_, change)| change.format_version() == 7));
 
     let refusals = [
         ("unknown", ClusterRefusal::UnknownResource),
@@ -234,10 +224,8 @@ fn the_stored_bytes_of_resources_do_not_change() {
         ("twice in a batch", ClusterRefusal::ResourceRepeated { key: key("a") }),
     ];
     hold_in(7, "resource-refusals", &refusals);
-    assert!(refusals.into_iter().all(|(_, refusal)| refused(refusal).format_version() == 7));
 
     hold_in(7, "resource-restore", &[("a resource", restored_item())]);
-    assert_eq!(accounts(vec![restored_item()]).format_version(), 7);
 
     let mut cluster = with_format_7();
     cluster.apply(begin());

@@ -187,16 +187,8 @@ fn restore_step_encoding_is_stable() {
     ];
 
     hold_in(3, "restore-outcome", &outcomes);
-    for (_, outcome) in outcomes {
-        assert_eq!(outcome.format_version(), 3);
-    }
-
-    for (_, step) in steps {
-        assert_eq!(step.format_version(), 3);
-    }
 
     let note = ManagedChange::Note { deed: AuditAction::TakeBackup, object: String::new(), detail: String::new() };
-    assert_eq!(note.format_version(), 3);
 
     hold_in(3, "backup-note", &[("a backup is taken", note)]);
     let mut cluster = Cluster::new();
@@ -214,7 +206,6 @@ fn restore_step_encoding_is_stable() {
 fn a_confirmed_backup_survives_a_snapshot_and_leaves_the_cluster_empty() {
     let mut cluster = Cluster::new();
     let note = |deed| ManagedChange::Note { deed, object: String::new(), detail: String::new() };
-    assert_eq!(cluster.always(1, note(AuditAction::ConfirmBackup)), refused(ClusterRefusal::OlderMembers));
 
     cluster.state = cluster.state.clone().with_sections(vec![rollcall_cluster::SnapshotSection::Format(8)]);
     cluster.always(2, note(AuditAction::TakeBackup));

@@ -140,7 +140,6 @@ fn audit_note_encoding_is_stable() {
     hold_in(8, "note-fleets", &[managed(("retire", note(AuditAction::RetireDevices, "out", "")))]);
 
     let change = note(AuditAction::DecommissionDevice, "d", "");
-    assert_eq!(change.format_version(), 10);
     hold_in(10, "note-decommission", &[("decommission", change)]);
 }
 
@@ -148,7 +147,6 @@ fn audit_note_encoding_is_stable() {
 fn format_2_change_encoding_is_stable() {
     let managed = |(what, only_if, change)| {
         let change = ClusterChange::Manage(Box::new(ManagedRequest { by: by("root"), request: 300, only_if, change }));
-        assert_eq!(change.format_version(), 2);
         (what, change)
     };
 
@@ -161,7 +159,6 @@ fn format_2_change_encoding_is_stable() {
     for (what, state) in states {
         let certificate = Box::new(DeviceCertificate { just_in_time: true, client_id: None, ..certificate(state) });
         let change = ClusterChange::RegisterCertificate { id: "c2".to_owned(), certificate };
-        assert_eq!(change.format_version(), 2);
         changes.push((what, change));
     }
 
@@ -179,10 +176,6 @@ fn format_2_change_encoding_is_stable() {
     ];
 
     hold_in(2, "refusal", &refusals);
-    for (_, refusal) in refusals {
-        assert_eq!(ClusterOutcome::Refused(refusal).format_version(), 2);
-    }
-    assert_eq!(ClusterOutcome::Refused(ClusterRefusal::UnknownUser).format_version(), 1);
 }
 
 #[test]

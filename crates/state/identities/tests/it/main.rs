@@ -153,13 +153,13 @@ fn a_user_name_stays_until_a_change_sets_or_removes_it() {
         username: username.map(str::to_owned),
     };
 
-    for (change, outcome, username, format) in [
-        (set(Some("ada")), Outcome::Created, Some("ada"), 10),
-        (set(Some("ada")), Outcome::Unchanged, Some("ada"), 10),
-        (put(with_properties("site", "oslo")), Outcome::Updated, Some("ada"), 10),
-        (set(None), Outcome::Updated, None, 7),
+    for (change, outcome, username) in [
+        (set(Some("ada")), Outcome::Created, Some("ada")),
+        (set(Some("ada")), Outcome::Unchanged, Some("ada")),
+        (put(with_properties("site", "oslo")), Outcome::Updated, Some("ada")),
+        (set(None), Outcome::Updated, None),
     ] {
         assert_eq!(apply(state, "a", change, u64::MAX), (outcome, false));
-        assert_eq!((state.get(&id("a")).unwrap().username.as_deref(), state.format_version()), (username, format));
+        assert_eq!(state.get(&id("a")).unwrap().username.as_deref(), username);
     }
 }

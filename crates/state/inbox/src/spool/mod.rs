@@ -50,10 +50,6 @@ impl SpoolId {
         matches!(self, SpoolId::MessageHistory | SpoolId::ConnectionHistory)
     }
 
-    pub(crate) fn needs_format_8(&self) -> bool {
-        matches!(self, SpoolId::Retries(_) | SpoolId::SourceDeadLetters(_) | SpoolId::RetryKeys(_))
-    }
-
     /// Returns the spool into which [`Advance::moved`] records go.
     fn counterpart(&self) -> Option<SpoolId> {
         match self {
@@ -227,20 +223,10 @@ pub enum SpoolChange {
 }
 
 impl SpoolChange {
-    /// Adds the updates to this change. Without any, the result does not need storage format 8.
+    /// Adds the updates to this change.
     #[must_use]
     pub fn with_resyncs(self, updates: Vec<ResyncUpdate>) -> Self {
         if updates.is_empty() { self } else { SpoolChange::Resync { with: Some(Box::new(self)), updates } }
-    }
-
-    pub(crate) fn needs_format_8(&self) -> bool {
-        match self {
-            SpoolChange::Advance(Advance { spool, .. })
-            | SpoolChange::Remove { spool, .. }
-            | SpoolChange::Report { spool, .. } => spool.needs_format_8(),
-            SpoolChange::Feed { .. } => false,
-            _ => true,
-        }
     }
 }
 

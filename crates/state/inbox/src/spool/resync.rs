@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rollcall_types::{ClientId, PartitionId, formats};
+use rollcall_types::{ClientId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 /// Once the listed client ids of one resync have this size, a further list starts a scan of all clients instead.
@@ -16,7 +16,6 @@ const ALERTS_SUFFIX: &str = "/alerts";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResyncKind {
     Statuses,
-    /// Since [`rollcall_types::formats::ALERT_RESYNC`].
     Alerts,
 }
 
@@ -39,14 +38,6 @@ impl ResyncKind {
         match key.strip_suffix(ALERTS_SUFFIX) {
             Some(sink) => (ResyncKind::Alerts, sink.into()),
             None => (ResyncKind::Statuses, key.into()),
-        }
-    }
-
-    #[must_use]
-    pub fn format_version(self) -> u8 {
-        match self {
-            ResyncKind::Statuses => formats::SINK_RESYNC,
-            ResyncKind::Alerts => formats::ALERT_RESYNC,
         }
     }
 }

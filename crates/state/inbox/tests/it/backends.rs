@@ -152,10 +152,6 @@ fn a_scan_in_steps_gives_the_same_report_as_one_pass() {
 fn the_stored_bytes_of_limits_per_user_do_not_change() {
     let mut world = world(500, u64::MAX);
     world.housekeep(set_limits(5));
-    assert!(
-        Step::Maintenance(set_limits(5)).needs_format_8()
-            && world.state.snapshot().sections().unwrap().needs_format_8()
-    );
 
     hold_in(8, "user-limits-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
     let snapshot = stored_bytes(&world.state);
@@ -328,13 +324,9 @@ fn a_user_keeps_its_larger_share_when_an_override_exceeds_its_limit() {
 }
 
 #[test]
-fn the_configured_limits_need_format_10_and_their_stored_bytes_do_not_change() {
-    let needs_format_10 = |world: &World| world.state.snapshot().sections().unwrap().needs_format_10();
+fn the_stored_bytes_of_the_configured_limits_do_not_change() {
     let overridden = overridden_world(1_000_000);
     let entry = overridden.log.last().unwrap().clone();
-
-    assert!(entry.steps[0].needs_format_10() && needs_format_10(&overridden));
-    assert!(!needs_format_10(&world(400 << 20, 1_000_000)));
 
     hold_in(10, "configured-limits-log", &[("entry", entry)]);
     let snapshot = stored_bytes(&overridden.state);

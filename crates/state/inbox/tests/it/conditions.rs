@@ -247,31 +247,6 @@ fn a_full_queue_affects_only_the_messages_that_pass_its_condition() {
     assert_eq!(levels, [FillLevel::Low, FillLevel::Low, FillLevel::Full].map(InboxQueryResponse::Fill));
 }
 
-#[test]
-fn commands_need_format_7_only_if_they_have_a_condition_or_subscribe_an_offline_session() {
-    for condition in [None, Some(HOT)] {
-        let mut world = World::default();
-        let publish = passing("a", condition.as_slice());
-        let other_groups = vec![(InboxGroup(3), publish.to.clone())];
-        let relayed = Operation::Accept {
-            attachment: Attachment(1),
-            packet_id: NonZeroU16::MIN,
-            publish: Some(passing("a", &[])),
-            other_groups,
-        };
-
-        let steps = [
-            world.batch(vec![Operation::Subscribe(Attachment(1), vec![conditional("t", condition)])]),
-            world.batch(vec![Operation::Publish(publish.clone())]),
-            world.batch(vec![relayed]),
-            Step::Maintenance(from_feed(vec![publish], &[], &[])),
-            Step::Maintenance(restore_with(condition)),
-        ];
-        assert_eq!(steps.map(|step| step.needs_format_7()), [condition.is_some(); 5]);
-    }
-    assert!(Step::Maintenance(offline_subscribe("car", 1, conditional("t", None), 0)).needs_format_7());
-}
-
 fn restore_with(condition: Option<&str>) -> InboxMaintenance {
     let InboxMaintenance::Restore(mut part) = restore(0, "saved") else { panic!() };
     part.sessions[0].subscriptions = vec![conditional("t", condition)];

@@ -49,6 +49,5 @@ fn an_extended_session_of_a_connected_client_outlives_its_node() {
 #[test]
 fn the_stored_bytes_of_an_extension_do_not_change() {
     let step = Step::Maintenance(EXTEND);
-    assert!(step.needs_format_10());
     hold_in(10, "extend-sessions", &[("step", step)]);
 }

@@ -92,7 +92,6 @@ fn the_switches_apply_to_existing_subscriptions() {
 
     world.housekeep(InboxMaintenance::SetPatternRoutes(true));
     assert_eq!(routes(&world), unfolded);
-    assert!(!world.state.snapshot().sections().unwrap().needs_format_8());
 }
 
 #[test]
@@ -169,7 +168,6 @@ fn the_encoding_of_pattern_routes_is_stable() {
     let steps = [InboxMaintenance::SetPatternRoutes(true), InboxMaintenance::RoutesConfirmed(LogIndex(30))];
     let steps = steps.map(Step::Maintenance);
     world.apply(steps.to_vec());
-    assert!(steps.iter().all(Step::needs_format_8) && world.state.snapshot().sections().unwrap().needs_format_8());
 
     hold_in(8, "patterns-log", &steps.map(|step| ("step", step)));
     let snapshot = stored_bytes(&world.state);

@@ -54,8 +54,6 @@ fn each_spool_stores_the_records_of_a_message_once() {
 fn the_commands_and_their_state_keep_their_bytes() {
     let mut world = world();
     world.operate_all(vec![records(4, &["a"]), message(4)]);
-    assert!(world.log.last().unwrap().steps.iter().all(Step::needs_format_8));
-    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
     hold_in(8, "republish-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "republish-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);

@@ -87,8 +87,6 @@ fn resyncs_and_the_coverage_keep_their_bytes_and_need_format_8() {
     }
     change(&mut world, SpoolChange::Coverage(CoverageChange::Heartbeat { at_ms: 300, is_recording: true }));
     change(&mut world, SpoolChange::Coverage(CoverageChange::Missed { from_ms: 100, to_ms: 200 }));
-    assert!(world.log.iter().rev().take(7).all(|entry| entry.steps[0].needs_format_8()));
-    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
 
     hold_in(8, "resyncs-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
     let snapshot = stored_bytes(&world.state);
@@ -134,7 +132,6 @@ fn the_next_leader_detects_a_rule_change_from_the_stored_history() {
     assert_eq!(pending(&world), None);
     assert_eq!(world.state.spools().rule_history().clone().observe(&none, &none), Vec::from_iter(sinks));
 
-    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
     hold_in(8, "rule-history", &[("change", store)]);
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "rule-history-snapshot", &[("after the change", snapshot.clone())]), [snapshot]);
@@ -149,7 +146,6 @@ fn an_initial_load_is_requested_once_for_each_fingerprint_and_again_for_a_recrea
     assert!(!update(&mut world, Some(load(Some(2))), ResyncAction::RequestAll));
     assert_eq!(pending(&world), None);
 
-    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
     hold_in(8, "initial-load", &[("change and query", (load(Some(2)), Query::IsLoading("out".into(), Some(2))))]);
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "initial-load-snapshot", &[("after the change", snapshot.clone())]), [snapshot]);

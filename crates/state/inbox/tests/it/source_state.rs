@@ -12,8 +12,6 @@ fn the_state_of_a_source_keeps_its_bytes_and_is_removed_with_the_source() {
     let change = SpoolChange::SourceState("in".into(), state.clone());
     assert_eq!(world.housekeep(InboxMaintenance::Spool(change.clone().into())), Outcome::Done);
     assert_eq!(world.state.spools().source_state("in"), Some(&state));
-    assert!(world.log.last().unwrap().steps[0].needs_format_8());
-    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
 
     hold_in(8, "source-state", &[("change", change)]);
     let snapshot = stored_bytes(&world.state);

@@ -235,7 +235,6 @@ fn deliveries_behind_a_pending_record_count_once() {
         assert!(change(&mut world, delivered(1, total)));
     }
 
-    assert!(world.log.last().unwrap().steps[0].needs_format_8());
     assert_eq!(counts_after(advance(&world, sink(), &["a"], &["a"]), &mut world), [2, 1, 0, 1]);
     assert_eq!(counts_after(advance(&world, sink(), &["b"], &[]), &mut world), [2, 1, 0, 1]);
 
@@ -273,13 +272,10 @@ fn retry_spools_need_format_8_and_keep_their_bytes() {
     assert_eq!(Deferred::decode(&deferred.encode()), Some(deferred));
 
     let mut world = with_records(&["a", "b", "c"]);
-    assert!(!world.state.snapshot().sections().unwrap().needs_format_8());
     counts_after(deferring(advance(&world, sink(), &["a", "b", "c"], &[]), 1, &["a", "b"]), &mut world);
     counts_after(advance(&world, retries(), &["a"], &["dead a"]), &mut world);
     let health = Health::Compacting(9);
     assert!(change(&mut world, SpoolChange::Report { spool: retries(), health, published: 0, dropped: 0 }));
-    assert!(world.log.iter().rev().take(5).all(|entry| entry.steps[0].needs_format_8()));
-    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
     hold_in(8, "retries-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "retries-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
@@ -297,8 +293,6 @@ fn the_dead_letters_of_a_source_return_to_it_and_are_removed_with_it() {
 
     let retry = advance(&world, dead.clone(), &["a"], &["a"]);
     assert!(change(&mut world, retry));
-    assert!(world.log.iter().rev().take(2).all(|entry| entry.steps[0].needs_format_8()));
-    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
 
     let queued = spool(&world, &source);
     let kept = spool(&world, &dead);

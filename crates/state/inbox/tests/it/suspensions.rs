@@ -72,8 +72,6 @@ fn the_stored_bytes_of_suspensions_do_not_change() {
 
     let outcome = world.operate(Operation::Attach(connection("car", 2).into()));
     assert!(matches!(&outcome, Outcome::AttachedWithSuspensions { suspended, .. } if suspended == &[JOBS]));
-    assert_eq!(world.log.iter().filter(|entry| entry.steps[0].needs_format_8()).count(), 2);
-    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
 
     hold_in(8, "suspensions-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
     let queries = [Query::SuspendedFilters(client("car")), Query::HasMembers(JOBS.into())];
@@ -90,7 +88,6 @@ fn a_subscription_that_is_added_as_suspended_matches_nothing_until_it_resumes() 
     let mut added = vec![subscription("t", AtLeastOnce)];
     mark_suspended(&mut added, &["t".to_owned()]);
     world.operate_all(vec![Operation::Subscribe(car, added), Operation::Publish(publish("t", "denied", AtLeastOnce))]);
-    assert!(world.log.last().unwrap().steps[0].needs_format_8());
 
     world.operate(Operation::ChangeSuspensions(car, resume("t")));
     world.publish(publish("t", "allowed", AtLeastOnce));
@@ -103,6 +100,5 @@ fn only_the_identity_of_the_last_connection_is_replaced() {
     world.subscriber("car", "t");
     let set = |epoch| InboxMaintenance::SetIdentity(client("car"), Epoch(epoch), vec![7]);
     assert_eq!([world.housekeep(set(2)), world.housekeep(set(1))], [Outcome::Stale, Outcome::Done]);
-    assert!(Step::Maintenance(set(1)).needs_format_8());
     hold_in(8, "identity-log", &[("step", Step::Maintenance(set(1)))]);
 }

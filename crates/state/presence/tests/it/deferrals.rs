@@ -97,7 +97,6 @@ fn since_format_9_a_connection_without_a_will_defers_a_claim() {
     assert!(matches!(outcome(2, 3), Outcome::Deferred { holder: Some(_), .. }));
     assert!(matches!(outcome(2, 1), Outcome::SessionClaimed { .. }));
     assert!(matches!(outcome(1, 3), Outcome::SessionClaimed { .. }));
-    assert_eq!(claim(owner(3, 1)).format_version(), 9);
 
     hold_in(9, "deferrals", &[("a claim that any connection defers", claim(owner(3, 1)))]);
 }

@@ -66,7 +66,6 @@ fn a_retry_and_a_replica_from_a_snapshot_report_the_same_history() {
         assert_eq!(world.apply(world.command(vec![batch], Vec::new()))[0][0], first);
         world.state = round_trip(&world.state).with_shared_details().with_revoked_claims_rebuilt();
     }
-    assert_eq!((claim("a", "z").format_version(), first.format_version()), (8, 8));
 
     hold_in(8, "history-operation", &[("operation: a claim requests its history", claim("a", "z"))]);
     hold_in(8, "history-outcome", &[("outcome: two wills and a revoked claim", first)]);

@@ -59,7 +59,6 @@ fn an_extension_keeps_connected_and_offline_sessions_longer_but_revives_none() {
 #[test]
 fn format_10_extension_encoding_is_stable() {
     let step = MaintenanceStep::ExtendSessions(ExpiryExtension { from_s: 604_800, to_s: u32::MAX });
-    assert_eq!(step.format_version(), 10);
     hold_in(10, "extend-sessions", &[("housekeeping: sessions are extended", step)]);
 }
 
@@ -78,7 +77,6 @@ fn a_restored_session_continues_under_epoch_0() {
 fn format_6_session_encoding_is_stable() {
     let displaced = Some(ReplacedClaim { owner: owner(2, 5), epoch: Epoch(8) });
     let outcome = Outcome::SessionClaimed { epoch: Epoch(300), displaced, session: Epoch(7) };
-    assert_eq!((claim("a").format_version(), outcome.format_version()), (6, 6));
 
     hold_in(6, "operation", &[("operation: a claim asks for its session", claim("a"))]);
     hold_in(6, "outcome", &[("outcome: the claim holds, with this session", outcome)]);

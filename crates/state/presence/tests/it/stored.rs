@@ -7,8 +7,8 @@ use crate::{
     world::{client, owner},
 };
 use rollcall_presence::{
-    Batch, ClaimDetails, ConnectionDetails, FEED_AGE_MS_MAX_DEFAULT, FeedEntry, FeedEntryV1, MaintenanceStep,
-    Operation, Outcome, PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Refusal, ReplacedClaim,
+    Batch, ClaimDetails, ConnectionDetails, FEED_AGE_MS_MAX_DEFAULT, FeedEntry, MaintenanceStep, Operation, Outcome,
+    PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Refusal, ReplacedClaim,
     SESSION_NEVER_EXPIRES_S, Transition, UnpackedConnectionDetails, invariants::check,
 };
 use rollcall_test_stored_bytes::{decode, encode, hold, hold_in, hold_variants, stored_in};
@@ -180,16 +180,6 @@ fn entries() -> Vec<(&'static str, FeedEntry)> {
     let mut entries = vec![entry(Transition::Connected, Some(&facts)), entry(will, None)];
     entries.extend(REASONS.map(|reason| entry(Transition::Disconnected(reason), Some(&facts))));
     entries.into_iter().map(|entry| (transition_of(&entry), entry)).collect()
-}
-
-#[test]
-fn format_1_feed_entry_encoding_is_stable() {
-    let entries = entries();
-    let old: Vec<_> = entries.iter().map(|(what, entry)| (*what, FeedEntryV1::from(entry))).collect();
-    hold("feed-entry", &old);
-    for ((_, entry), (_, old)) in entries.into_iter().zip(old) {
-        assert_eq!(FeedEntry::from(old), FeedEntry { facts: None, ..entry });
-    }
 }
 
 #[test]
@@ -419,21 +409,5 @@ fn format_3_encoding_is_stable() {
 
     hold_in(3, "operation", &operations);
     let bound = MaintenanceStep::BoundFeed { entries_max: 131_072 };
-    hold_in(3, "housekeeping", &[("housekeeping: the feed keeps so many entries", bound.clone())]);
-
-    // Each is said in the oldest version that can.
-    let command = |operations, housekeeping| {
-        let batches = vec![Batch { owner: owner(1, 1), first: OperationNumber(1), operations }];
-        PartitionCommand { at: ClusterTime(1), batches, housekeeping }.format_version()
-    };
-
-    let keep_alive = Operation::ChangeKeepAlive { client_id: client("a"), epoch: Epoch(1), keep_alive_s: 1 };
-    let plain = || release("a", 1, DisconnectReason::Normal);
-    assert_eq!(command(vec![plain()], vec![MaintenanceStep::FireWills { limit: 1 }]), 1);
-    assert_eq!(command(vec![plain(), keep_alive], Vec::new()), 2);
-
-    for (_, operation) in operations {
-        assert_eq!(command(vec![operation, plain()], Vec::new()), 3);
-    }
-    assert_eq!(command(Vec::new(), vec![bound]), 3);
+    hold_in(3, "housekeeping", &[("housekeeping: the feed keeps so many entries", bound)]);
 }

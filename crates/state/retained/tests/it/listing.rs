@@ -7,18 +7,14 @@ use rollcall_types::ClusterTime;
 const NOW: ClusterTime = ClusterTime(0);
 const ALL: TopicSelection<'static> = TopicSelection { filter: "#", prefix: "" };
 
-/// The last partition replies as an earlier release does.
 fn merged(partitions: &[RetainedState; 3], selection: TopicSelection<'_>, limits: PageLimits) -> Vec<String> {
     let mut found = Vec::new();
     let mut from = None;
     loop {
         let mut page = RetainedListing::default();
-        let [first, second, last] = partitions;
-        page.merge(first.list(selection, from.as_ref(), NOW, limits), 3, 8);
-        page.merge(second.list(selection, from.as_ref(), NOW, limits), 3, 8);
-
-        let old = last.matching(selection.filter, from.as_ref(), NOW, limits);
-        page.merge(RetainedListing::from_page(old, selection.prefix), 3, 8);
+        for partition in partitions {
+            page.merge(partition.list(selection, from.as_ref(), NOW, limits), 3, 8);
+        }
         assert!(page.messages.len() <= 3);
 
         found.extend(page.messages.into_iter().map(|one| one.message.topic));

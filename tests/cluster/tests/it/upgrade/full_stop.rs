@@ -5,7 +5,7 @@
 use super::{STOPPED_WITHIN, stored::Stored};
 use crate::common::{cli, outcome};
 use crate::inboxes::devices::{WITHIN, assert_gets, persistent, publish, resume, subscribed};
-use rollcall_test_cluster::config::{ADMIN, KEEP_WAY_BACK, SIMULATE_UPGRADE};
+use rollcall_test_cluster::config::{ADMIN, KEEP_WAY_BACK};
 use rollcall_test_cluster::http::{self, basic};
 use rollcall_test_cluster::mqtt::Version;
 use rollcall_test_cluster::{Cluster, Options, binary, deadline};
@@ -60,36 +60,11 @@ fn a_backup_is_restored_whole() {
 }
 
 #[test]
-fn keep_way_back_stops_a_cluster_with_an_old_format_until_the_key_is_removed() {
-    let mut cluster =
-        Cluster::starting(Options { variables: &[KEEP_WAY_BACK, SIMULATE_UPGRADE], ..Options::default() });
-
-    // The last node may lose its quorum before it can decide. It then names the key while it waits.
-    deadline::until("a node exits, and all name the key", WITHIN, || {
-        let logs: Vec<String> = cluster.nodes.iter().map(|node| node.log_end()).collect();
-        let has_exited = cluster.nodes.iter_mut().any(|node| !node.is_running());
-
-        let is_explained = logs.iter().all(|log| log.contains("cluster.keep_way_back"))
-            && logs.iter().any(|log| log.contains("remove that key on all members"));
-        if has_exited && is_explained { Ok(()) } else { Err(logs.join("\n")) }
-    });
-
-    for node in &mut cluster.nodes {
-        node.kill();
-        node.unset_variable(KEEP_WAY_BACK.0);
-    }
-    cluster.start_all();
-    assert_sessions_survive_a_crash(&mut cluster);
-}
-
-#[test]
 fn keep_way_back_does_not_stop_a_cluster_with_the_serving_format() {
     let mut cluster = Cluster::start(Options { variables: &[KEEP_WAY_BACK], ..Options::default() });
     let newcomer = cluster.add_node("n4");
     cluster.wait_node_ready(newcomer);
 
-    // From now on the key allows only the format that the cluster has adopted.
-    cluster.nodes.iter_mut().for_each(|node| node.set_variable(SIMULATE_UPGRADE.0, SIMULATE_UPGRADE.1));
     assert_sessions_survive_a_crash(&mut cluster);
 }
 

@@ -9,20 +9,11 @@ use std::path::{Path, PathBuf};
 
 /// Returns true if the cluster's release has the minimum serving format. This is the probe of the chart's preflight.
 pub(super) fn has_serving_format(cluster: &Cluster) -> bool {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("invalid.crl");
-    std::fs::write(&file, "-----BEGIN X509 CRL-----\nMAA=\n-----END X509 CRL-----\n").unwrap();
-
-    deadline::until("the cluster rejects an invalid revocation list", WITHIN, || {
-        let arguments = ["revocation-lists", "set", file.to_str().unwrap()];
-        let (_, text) = outcome(cli(cluster, (0, ADMIN), &arguments).output());
-
-        if text.contains("rollcall: 422") {
-            Ok(true)
-        } else if text.contains("rollcall: 404") || text.contains("rollcall: 409") && text.contains("older release") {
-            Ok(false)
-        } else {
-            Err(text)
+    deadline::until("the cluster previews a change of the replicas", WITHIN, || {
+        match outcome(cli(cluster, (0, ADMIN), &["replicas", "1", "--dry-run"]).output()) {
+            (Some(0), _) => Ok(true),
+            (_, text) if text.contains("rollcall: 404") || text.contains("older release") => Ok(false),
+            (_, text) => Err(text),
         }
     })
 }
@@ -54,12 +45,12 @@ fn assert_names_both_ways(cluster: &mut Cluster, place: usize) {
     assert!(!cluster.nodes[place].ended(STOPPED_WITHIN).success());
 
     let log = cluster.nodes[place].log_end();
-    for part in ["cannot run beside n1, n2", "upgrade all members to 0.5.0 first", "or stop all members"] {
+    for part in ["cannot run beside n1, n2", "upgrade all members to 0.6.0 first", "or stop all members"] {
         assert!(log.contains(part), "no `{part}` in {log}");
     }
 }
 
-fn files_under(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn files_under(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

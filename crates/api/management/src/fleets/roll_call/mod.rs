@@ -19,7 +19,7 @@ use rollcall_http_gateway::{
     request::parameters::{BadParameter, Parameters},
     response::{JSON, json, uncached_response},
 };
-use rollcall_types::{ClientId, formats};
+use rollcall_types::ClientId;
 use serde::Serialize;
 use std::sync::Arc;
 
@@ -204,10 +204,6 @@ fn fleet_roster(call: &Call<'_>, name: &str) -> Result<Roster, Problem> {
 }
 
 async fn scan(call: &Call<'_>, query: RollCallQuery) -> Result<RollCall, Problem> {
-    if call.read_state(|state| state.format_version_in_use())? < formats::ROLL_CALLS {
-        return Err(Problem::OLDER_MEMBERS);
-    }
-
     let fleets = Arc::clone(&call.deps.fleets);
     Ok(call.worker.scan_fleets(async move { fleets.roll_call(query).await }).await??)
 }

@@ -15,7 +15,7 @@ use rollcall_cluster::{ClusterState, Role, UserImportResult};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_identities::{IdentityChange, IdentityPageQuery, KeyUpdate, Precondition};
 use rollcall_import::sheet::{FleetDepartures, Row, RowProblems, merge_conflict, omission_warning, omitted_labels};
-use rollcall_types::{ClientId, PartitionId, formats};
+use rollcall_types::{ClientId, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
     ops::Bound,
@@ -47,11 +47,6 @@ struct Check<'a> {
 /// `from` is the number of devices that earlier steps have imported. Only the first step reads the stored identities.
 pub(super) async fn run(call: &Call<'_>, given: &SheetRequest, from: usize) -> Result<api::SheetCheck, Problem> {
     let sheet = &given.sheet;
-    let has_username = sheet.rows.iter().any(|row| row.identity.username.is_some());
-    if has_username && call.read_state(ClusterState::format_version_in_use)? < formats::IDENTITY_USERNAMES {
-        return Err(Problem::OLDER_MEMBERS);
-    }
-
     let report = api::SheetCheck {
         columns: sheet.columns.clone(),
         devices: sheet.rows.len() as u64,

@@ -351,13 +351,11 @@ fn without_a_quorum_a_change_is_a_503() {
 }
 
 #[test]
-fn a_deletion_of_users_is_bounded_and_needs_format_8() {
+fn a_deletion_of_users_is_bounded() {
     let (_running, mut connection) = running_as(Role::Admin);
-    for (names, expected) in [
-        (vec!["user0"; 2_001], refused(422, "invalid_user")),
-        (vec!["user0", "a\nb"], refused(422, "invalid_user")),
-        (vec!["user0"], refused(409, "older_members")),
-    ] {
+    for (names, expected) in
+        [(vec!["user0"; 2_001], refused(422, "invalid_user")), (vec!["user0", "a\nb"], refused(422, "invalid_user"))]
+    {
         let body = json!({ "usernames": names }).to_string();
         assert_eq!(refusal(&call(&mut connection, "POST", "user-deletions", &body)), expected);
     }

@@ -27,7 +27,6 @@ pub(super) fn adopt_format_8(running: &Running, after_ms: u64) {
 fn with_trucks() -> (Running, Connection) {
     let (running, mut admin) = with_format_7();
     let fleet = json!({"client_ids": ["truck-*"]});
-    assert_eq!(put(&mut admin, "fleets/trucks", &fleet).problem_code(), "older_members");
     adopt_format_8(&running, 0);
     *running.world.fleets.exist.lock() = true;
     assert_eq!(put(&mut admin, "fleets/trucks", &fleet).status(), 201);
@@ -173,17 +172,8 @@ fn the_data_port_serves_the_same_queries_under_its_policies_and_quota() {
 }
 
 #[test]
-fn the_totals_need_format_10_and_name_the_fleets_that_they_cover() {
-    let (running, mut admin) = with_trucks();
-    assert_eq!(admin.ask("GET", "/api/v1/fleet-totals", GOOD).problem_code(), "older_members");
-
-    {
-        let mut state = running.world.cluster.lock().unwrap();
-        let index = LogIndex(state.applied().0 + 1);
-        let at = state.time();
-        let change = ClusterChange::AdoptFormat { version: 10, asked: [NodeId(1)].into() };
-        state.apply(index, ClusterCommand { at, change });
-    }
+fn the_totals_name_the_fleets_that_they_cover() {
+    let (_running, mut admin) = with_trucks();
 
     let totals =
         json!({"fleets": ["trucks"], "devices": 1_000_005, "online": 999_997, "offline": 3, "never_connected": 5});
@@ -318,21 +308,9 @@ fn gauges_vanish_without_a_quorum_and_with_their_fleet() {
 }
 
 #[test]
-fn a_roll_call_needs_format_10_a_quorum_and_valid_parameters() {
+fn a_roll_call_needs_a_quorum_and_valid_parameters() {
     let (running, mut admin) = with_trucks();
     let paths = ["roll-call", "label-counts?label=site", "labels"].map(|view| format!("/api/v1/fleets/trucks/{view}"));
-    for path in &paths {
-        assert_eq!(admin.ask("GET", path, GOOD).problem_code(), "older_members", "{path}");
-    }
-    assert_eq!(get(&mut admin, "/api/v1/fleets/trucks/counts?users=true").get("never_connected_users"), None);
-
-    {
-        let mut state = running.world.cluster.lock().unwrap();
-        let index = LogIndex(state.applied().0 + 1);
-        let at = state.time();
-        let change = ClusterChange::AdoptFormat { version: 10, asked: [NodeId(1)].into() };
-        state.apply(index, ClusterCommand { at, change });
-    }
     assert_eq!(get(&mut admin, &paths[0])["summary"], "999997 of 1000005 online; 3 offline; 5 never connected");
     assert_eq!(admin.ask("GET", "/api/v1/fleets/typo/roll-call", GOOD).problem_code(), "unknown_fleet");
 

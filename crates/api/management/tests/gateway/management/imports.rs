@@ -1,7 +1,6 @@
 //! Batches of users and policies on the management API.
 
-use crate::{fakes::GOOD, management::resources::with_format_7, management::running_as, raw_http::Connection};
-use rollcall_contracts::Role;
+use crate::{fakes::GOOD, management::resources::with_format_7, raw_http::Connection};
 use serde_json::{Value, json};
 
 const HASH: &str = "$salted$md5$prefix$c2FsdA$AAECAwQFBgcICQoLDA0ODw";
@@ -67,13 +66,5 @@ fn a_policy_set_is_validated_as_a_whole_and_replaced_only_on_request() {
         let code = response.as_object_mut().unwrap().remove("findings").map(|all| all[0]["code"].clone());
         assert_eq!(code, replace.then(|| json!("deny_narrowed")));
         assert_eq!((status, response), (200, json!({"result": result, "place": 0})));
-    }
-}
-
-#[test]
-fn imports_need_format_7() {
-    let (_running, mut connection) = running_as(Role::Admin);
-    for (path, body) in [("users", json!({"users": []})), ("policies", json!({"prefix": "m-", "policies": []}))] {
-        assert_eq!(post(&mut connection, path, &body).1["code"], "older_members");
     }
 }

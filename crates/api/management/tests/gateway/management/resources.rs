@@ -71,16 +71,12 @@ fn the_example_of_every_kind_is_valid_and_matches_its_schema() {
 }
 
 #[test]
-fn every_kind_is_listed_and_reads_as_empty_but_refuses_writes_before_format_7() {
+fn every_kind_is_listed_and_reads_as_empty() {
     let (_running, mut connection) = running_as(Role::Admin);
     let listed = parsed(&connection.ask("GET", "/api/v1/resource-kinds", GOOD).body);
     for (at, kind) in RESOURCE_KINDS.iter().enumerate() {
         assert_eq!((&listed["kinds"][at]["kind"], &listed["kinds"][at]["count"]), (&json!(kind.path), &json!(0)));
         assert_eq!(connection.ask("GET", &format!("/api/v1/{}", kind.path), GOOD).body, r#"{"items":[]}"#);
-        let example = listed["kinds"][at]["example"].to_string();
-        let refused = connection.put("PUT", &format!("/api/v1/{}/a", kind.path), GOOD, &example);
-        assert_eq!((refused.status(), refused.problem_code().as_str()), (409, "older_members"));
-        assert!(refused.body.contains("without cluster.keep_way_back"), "{}", refused.body);
     }
 }
 

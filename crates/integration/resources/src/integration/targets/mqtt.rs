@@ -326,15 +326,6 @@ impl MqttSinkSettings {
         }
     }
 
-    pub(crate) fn has_bridge_fields(&self) -> bool {
-        self.keep_alive_s.is_some()
-            || !self.fallback_urls.is_empty()
-            || !self.prefixes.is_empty()
-            || self.single_connection.is_some()
-            || self.needs_single_connection()
-            || self.clear_retain
-    }
-
     #[must_use]
     pub fn connection(&self) -> MqttConnectionSettings {
         let Self { url, tls, username, password, version, client_id, timeout_ms, keep_alive_s, notification, .. } =
@@ -384,15 +375,6 @@ impl TargetSettings for MqttSinkSettings {
 }
 
 impl MqttSourceSettings {
-    pub(crate) fn has_bridge_fields(&self) -> bool {
-        self.keep_alive_s.is_some()
-            || !self.fallback_urls.is_empty()
-            || self.notification.is_some()
-            || !self.prefixes.is_empty()
-            || self.clean_session
-            || self.drop_point_to_point
-    }
-
     #[must_use]
     pub fn connection(&self) -> MqttConnectionSettings {
         let Self { url, tls, username, password, version, client_id, timeout_ms, keep_alive_s, notification, .. } =

@@ -9,7 +9,6 @@ use crate::{InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, re
 use rollcall_cluster::{MUTE_KIND, ResourceKey};
 use rollcall_contracts::Role;
 use rollcall_fleets::{AlertCondition, MUTES_MAX, Mute};
-use rollcall_types::formats;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -116,10 +115,6 @@ impl ResourceKind for AlertMuteKind {
     fn uses(body: &AlertMuteBody) -> Vec<ResourceKey> {
         let rule = body.rule.iter().map(|rule| ResourceKey::new(AlertRuleKind::PATH, rule));
         rule.chain([ResourceKey::new(FleetKind::PATH, &body.fleet)]).collect()
-    }
-
-    fn format_version(_body: &AlertMuteBody) -> u8 {
-        formats::FLEETS
     }
 
     fn compile(entries: Vec<(String, AlertMuteBody)>) -> Vec<Mute> {

@@ -5,7 +5,6 @@ use crate::{InvalidResource, ResourceKind, ResourceWrite};
 use rollcall_cluster::ResourceKey;
 use rollcall_fleets::{AlertCondition, AlertRule, FLAPPING_COUNT_MAX, RULES_MAX, RuleOptions};
 use rollcall_identities::{PROPERTY_NAME_BYTES_MAX, validate_properties};
-use rollcall_types::formats;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::ops::RangeInclusive;
@@ -181,10 +180,6 @@ impl ResourceKind for AlertRuleKind {
 
     fn uses(body: &AlertRuleBody) -> Vec<ResourceKey> {
         vec![ResourceKey::new(FleetKind::PATH, &body.fleet)]
-    }
-
-    fn format_version(body: &AlertRuleBody) -> u8 {
-        if body.options() == RuleOptions::default() { formats::FLEETS } else { formats::ALERT_DETAILS }
     }
 
     fn compile(entries: Vec<(String, AlertRuleBody)>) -> Vec<AlertRule> {

@@ -5,7 +5,6 @@ use crate::{InvalidResource, ResourceKind, ResourceWrite};
 use rollcall_cluster::{ResourceKey, Resources};
 use rollcall_fleets::{FLEETS_MAX, Fleet, Pattern, SELECTOR_BYTES_MAX, Selector};
 use rollcall_identities::validate_properties;
-use rollcall_types::formats;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -98,10 +97,6 @@ impl ResourceKind for FleetKind {
     fn validate(body: &FleetBody) -> Result<(), InvalidResource> {
         check_remark(&body.remark)?;
         body.selector().map(drop)
-    }
-
-    fn format_version(_body: &FleetBody) -> u8 {
-        formats::FLEETS
     }
 
     fn compile(entries: Vec<(String, FleetBody)>) -> Vec<Fleet> {

@@ -1,7 +1,7 @@
 //! An excerpt holds the messages of one log entry that are still needed. Messages are cached as whole excerpts, and an
 //! excerpt can replace its entry on disk.
 
-use crate::payload::{self, NEWEST_INBOX_COMMAND_VERSION, PayloadError};
+use crate::payload::{self, INBOX_FORMAT_VERSION, PayloadError};
 use bytes::Bytes;
 use rollcall_inbox::Command;
 use rollcall_storage::{EntryOrExcerpt, EntryPayload};
@@ -33,10 +33,9 @@ impl Excerpt {
                 Ok(excerpt)
             }
             EntryOrExcerpt::Entry(entry) => match &entry.payload {
-                EntryPayload::Normal(bytes) => Ok(Excerpt::from_command(
-                    &payload::decode_up_to(NEWEST_INBOX_COMMAND_VERSION, bytes.as_ref())?,
-                    ordinals,
-                )),
+                EntryPayload::Normal(bytes) => {
+                    Ok(Excerpt::from_command(&payload::decode_up_to(INBOX_FORMAT_VERSION, bytes.as_ref())?, ordinals))
+                }
                 EntryPayload::Blank | EntryPayload::Membership(_) => Err(PayloadError::Empty),
             },
         }

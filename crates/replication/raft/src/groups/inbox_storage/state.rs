@@ -4,7 +4,7 @@ use crate::{
     config::INITIAL_INBOX_LIMITS,
     groups::inbox_storage::{cache::Cache, excerpt::Excerpt},
     payload::{
-        self, NEWEST_INBOX_COMMAND_VERSION, NEWEST_INBOX_FORMAT_VERSION, PayloadError,
+        self, INBOX_FORMAT_VERSION, PayloadError,
         stream::{self, Decoder},
     },
     replica::{DeferredEncoding, ReplicatedState},
@@ -56,16 +56,8 @@ impl Inboxes {
 }
 
 fn encode(snapshot: &Snapshot, output: &mut dyn Write) -> Result<(), PayloadError> {
-    let sections = snapshot.sections();
-    let version = match &sections {
-        Some(sections) if sections.needs_format_10() => formats::LIMIT_OVERRIDES,
-        Some(sections) if sections.needs_format_8() => NEWEST_INBOX_FORMAT_VERSION,
-        Some(_) => formats::SNAPSHOT_SECTIONS,
-        None => formats::INBOXES,
-    };
-
-    stream::write_as(output, version, snapshot)?;
-    stream::write_tail(output, sections.as_ref())
+    stream::write_as(output, INBOX_FORMAT_VERSION, snapshot)?;
+    stream::write_tail(output, snapshot.sections().as_ref())
 }
 
 impl ReplicatedState for Inboxes {
@@ -129,14 +121,14 @@ impl ReplicatedState for Inboxes {
     }
 
     fn decode_from(input: &mut Decoder<'_>) -> Result<Inboxes, PayloadError> {
-        input.version(NEWEST_INBOX_COMMAND_VERSION)?;
+        input.version(INBOX_FORMAT_VERSION)?;
         let snapshot = input.value::<Snapshot>()?;
         let sections = input.tail()?;
         Ok(Inboxes::from_snapshot(snapshot.with_sections(sections)))
     }
 
     fn decode_command(bytes: &[u8]) -> Result<Command, PayloadError> {
-        payload::decode_up_to(NEWEST_INBOX_COMMAND_VERSION, bytes)
+        payload::decode_up_to(INBOX_FORMAT_VERSION, bytes)
     }
 
     fn encode_outcome(outcome: &Vec<StepOutcome>) -> Result<Vec<u8>, PayloadError> {

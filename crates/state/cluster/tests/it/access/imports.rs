@@ -96,24 +96,6 @@ fn new_users_cause_no_recheck_and_a_batch_beyond_the_limit_changes_nothing() {
 }
 
 #[test]
-fn imports_upgrades_and_restored_foreign_hashes_need_format_7() {
-    let mut cluster = Cluster::new();
-    let older = refused(ClusterRefusal::OlderMembers);
-    for change in [users(["a"], false), policies(&["m-1"], None, false)] {
-        assert_eq!((change.format_version(), cluster.always(1, change)), (7, older.clone()));
-    }
-    assert_eq!((upgrade(&["a"]).format_version(), cluster.apply(upgrade(&["a"]))), (7, older.clone()));
-
-    let backup = BackupId([7; 16]);
-    let begin = RestoreStep::Begin { backup, partitions: 1, by: by("root"), attempt: 1 };
-    cluster.apply(ClusterChange::Restore(Box::new(begin)));
-
-    let user = User { username: "a".to_owned(), password_hash: foreign(), role: Role::Client };
-    let accounts = RestoreStep::Accounts { backup, number: 0, items: vec![RestoredItem::User(user)] };
-    assert_eq!(cluster.apply(ClusterChange::Restore(Box::new(accounts))), older);
-}
-
-#[test]
 fn a_policy_set_is_stored_as_a_whole_in_a_defined_position() {
     let mut cluster = with_format_7();
     assert_eq!(cluster.always(1, policies(&["m-2", "m-1"], None, false)), ClusterOutcome::Done);
@@ -156,7 +138,6 @@ fn a_policy_set_is_stored_from_format_8_on_and_keeps_its_bytes() {
     let policies = ["b", "a"].map(|name| Policy { name: name.into(), ..Policy::default_policy() }).to_vec();
     let change = ManagedChange::SetPolicies(PolicySet { policies, position: Some(0) });
     let mut cluster = with_format_7();
-    assert_eq!(cluster.always(1, change.clone()), refused(ClusterRefusal::OlderMembers));
 
     cluster.apply(ClusterChange::AdoptFormat { version: 8, asked: [NodeId(1)].into() });
     assert_eq!(cluster.always(2, change.clone()), ClusterOutcome::Done);

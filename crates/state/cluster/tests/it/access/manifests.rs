@@ -63,9 +63,6 @@ fn the_policy_list_is_replaced_in_one_revision_unless_its_order_has_changed() {
 #[test]
 fn the_changes_need_format_8_and_keep_their_bytes() {
     let users = replace_root(Condition::Tagged(vec![1]), Role::Admin);
-    for change in [users.clone(), policies("a")] {
-        assert_eq!(Cluster::new().always(1, change), refused(ClusterRefusal::OlderMembers));
-    }
     let note = ManagedChange::Note { deed: AuditAction::CompareSecrets, object: "a".into(), detail: String::new() };
     hold_in(8, "manifest-changes", &[("users", users), ("policies", policies("a")), ("comparison", note)]);
 }

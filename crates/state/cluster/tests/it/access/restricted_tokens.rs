@@ -47,8 +47,6 @@ fn format_8_neither_stores_nor_decodes_a_restricted_token() {
         assert_eq!(decode_old(&bytes), None);
 
         let items = vec![RestoredItem::Token(token.clone())];
-        assert_eq!(RestoreStep::Accounts { backup: BackupId([7; 16]), number: 0, items }.format_version(), 9);
-        assert_eq!(with_format(8).always(1, add(token)), refused(ClusterRefusal::OlderMembers));
     }
 }
 

@@ -93,9 +93,8 @@ fn a_large_list_is_logged_once_shared_between_copies_and_limited() {
 }
 
 #[test]
-fn lists_need_format_9_and_survive_a_snapshot_and_a_restore() {
+fn lists_survive_a_snapshot_and_a_restore() {
     let one = list(Some(1), 5, 0..2);
-    assert_eq!(with_format(8).always(1, put(&one, None)), refused(ClusterRefusal::OlderMembers));
 
     let old = with_list(&one).state;
     assert_eq!(ClusterState::default().with_sections(old.sections()).revocation_lists(), old.revocation_lists());

@@ -14,7 +14,6 @@ fn users_are_deleted_atomically_with_one_audit_record_and_an_administrator_remai
     let mut cluster = Cluster::new();
     cluster.apply(ClusterChange::PutUser(user("a", Role::Client)));
     cluster.apply(ClusterChange::PutUser(user("b", Role::Admin)));
-    assert_eq!(cluster.always(1, delete("a")), refused(ClusterRefusal::OlderMembers));
     cluster.apply(ClusterChange::FoundInboxes { asked: [NodeId(1)].into() });
     cluster.apply(ClusterChange::AdoptFormat { version: 8, asked: [NodeId(1)].into() });
     assert_eq!(cluster.always(2, delete("a b root")), refused(ClusterRefusal::LastAdmin));

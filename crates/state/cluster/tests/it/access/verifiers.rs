@@ -74,8 +74,7 @@ fn a_verifier_ends_with_its_hash_role_user_or_key_and_a_late_write_does_not_revi
 }
 
 #[test]
-fn verifiers_need_format_8_and_survive_a_snapshot_and_a_restore() {
-    assert_eq!(with_format(7).apply(set_key(None, key(1, 1))), ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
+fn verifiers_survive_a_snapshot_and_a_restore() {
     let old = with_verifier().state;
     let mut new = with_format(8);
     assert_eq!(ClusterState::default().with_sections(old.sections()).verifiers(), old.verifiers());

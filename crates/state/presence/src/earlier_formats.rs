@@ -1,8 +1,5 @@
-//! The types of format version 1 that differ in version 2. In version 1, feed entries have no connection details,
-//! records have no previous epoch, and the feed has no age limit.
-//!
-//! This format must always remain readable. Feed entries are also written in it for consumers that support only version
-//! 1.
+//! Reads a snapshot of format 1, whose feed entries have no connection details, whose records have no previous epoch,
+//! and whose feed has no age limit. Nothing writes it.
 
 use crate::{
     FeedEntry, PartitionState, Record, TakeoverWills, Transition, UnpackedConnectionDetails,
@@ -21,15 +18,15 @@ use rollcall_types::{
     ClientId, ClusterTime, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, OperationNumber, Owner, PartitionId,
     Protocol, RealTime,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
 /// [`FeedEntry`] in version 1.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct FeedEntryV1 {
+#[derive(Debug, Deserialize)]
+struct FeedEntryV1 {
     position: FeedPosition,
     at: ClusterTime,
     client_id: ClientId,
@@ -39,7 +36,7 @@ pub struct FeedEntryV1 {
 }
 
 /// [`PartitionState`] in version 1.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Debug, Deserialize)]
 pub struct PartitionStateV1 {
     partition: PartitionId,
     timeline: TimelineV1,
@@ -52,14 +49,14 @@ pub struct PartitionStateV1 {
     forgetting: ExpiryScan,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Debug, Deserialize)]
 struct TimelineV1 {
     applied: LogIndex,
     time: ClusterTime,
     feed: FeedV1,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Debug, Deserialize)]
 struct FeedV1 {
     entries_max: u32,
     entries: VecDeque<FeedEntryV1>,
@@ -67,7 +64,7 @@ struct FeedV1 {
     last_dropped: Option<FeedPosition>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Debug, Deserialize)]
 struct RecordV1 {
     epoch: Epoch,
     owner: Owner,
@@ -79,13 +76,6 @@ struct RecordV1 {
     protocol: Protocol,
     clean_start: bool,
     presence: Presence,
-}
-
-impl From<&FeedEntry> for FeedEntryV1 {
-    fn from(entry: &FeedEntry) -> FeedEntryV1 {
-        let FeedEntry { position, at, client_id, epoch, owner, transition, facts: _ } = entry.clone();
-        FeedEntryV1 { position, at, client_id, epoch, owner, transition }
-    }
 }
 
 impl From<FeedEntryV1> for FeedEntry {
