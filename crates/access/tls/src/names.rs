@@ -48,11 +48,7 @@ pub(crate) fn attribute_text<'a>(attribute: &AttributeTypeAndValue<'a>) -> Optio
     match attribute.attr_value().tag() {
         // CAs use this type for Latin-1.
         Tag::TeletexString => Some(bytes.iter().copied().map(char::from).collect()),
-        Tag::BmpString => {
-            let (units, []) = bytes.as_chunks::<2>() else { return None };
-
-            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
-        }
+        Tag::BmpString => encoding_rs::UTF_16BE.decode_without_bom_handling_and_without_replacement(bytes),
         Tag::UniversalString => {
             let (units, []) = bytes.as_chunks::<4>() else { return None };
 

@@ -1,30 +1,26 @@
 //! Streams the lines of a list file that may be larger than memory.
 
-use crate::text::{UTF8_BOM, UTF16_BOMS, decode_text};
-use std::io::{self, BufRead, Read as _};
-
-/// The maximum size of a list file in UTF-16, which cannot be streamed and must be read into memory at once.
-const UTF16_BYTES_MAX: u64 = 64 << 20;
+use encoding_rs::{DecoderResult, UTF_8};
+use std::{
+    collections::VecDeque,
+    io::{self, BufRead as _, BufReader, Read},
+    iter::from_fn,
+    mem,
+};
 
 /// Returns the non-empty lines with their 1-based line numbers. Strips line endings (LF, CR LF or CR) and a leading
 /// byte-order mark.
-pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Result<(usize, String)>>> {
-    let list: Box<dyn BufRead> = match handle_bom(&mut list) {
-        Ok(Some(whole)) => Box::new(io::Cursor::new(whole)),
-        Ok(None) => Box::new(list),
-        Err(error) => return Box::new(std::iter::once(Err(error))),
-    };
-
-    let mut bytes = io::BufReader::new(list).bytes();
+pub fn lines(list: impl Read + 'static) -> Box<dyn Iterator<Item = io::Result<(usize, String)>>> {
+    let mut characters = characters(list);
     let mut after_cr = false;
-    let split = std::iter::from_fn(move || {
-        let mut line = Vec::new();
-        for byte in bytes.by_ref() {
-            let follows_cr = std::mem::replace(&mut after_cr, matches!(byte, Ok(b'\r')));
-            match byte {
-                Ok(b'\n') if follows_cr => {}
-                Ok(b'\n' | b'\r') => return Some(Ok(line)),
-                Ok(byte) => line.push(byte),
+    let split = from_fn(move || {
+        let mut line = String::new();
+        for character in characters.by_ref() {
+            let follows_cr = mem::replace(&mut after_cr, matches!(character, Ok('\r')));
+            match character {
+                Ok('\n') if follows_cr => {}
+                Ok('\n' | '\r') => return Some(Ok(line)),
+                Ok(character) => line.push(character),
                 Err(error) => return Some(Err(error)),
             }
         }
@@ -32,34 +28,45 @@ pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Re
         (!line.is_empty()).then_some(Ok(line))
     });
 
-    Box::new((1..).zip(split).map(decode_line).filter(|line| !matches!(line, Ok((_, text)) if text.is_empty())))
+    Box::new((1..).zip(split).map(check_line).filter(|line| !matches!(line, Ok((_, text)) if text.is_empty())))
 }
 
-/// Skips a UTF-8 byte-order mark. If the input is UTF-16, reads and returns all of it.
-fn handle_bom(list: &mut impl BufRead) -> io::Result<Option<String>> {
-    // A pipe may return only a few bytes, but the byte-order mark is assumed to arrive in one read.
-    let start = list.fill_buf()?;
-    let is_marked = start.starts_with(&UTF8_BOM);
-    let is_utf16 = UTF16_BOMS.iter().any(|mark| start.starts_with(mark));
-    if is_marked {
-        list.consume(UTF8_BOM.len());
-    }
+/// The streaming form of [`crate::decode_text`]. A malformed sequence becomes U+0000, which no line may contain.
+fn characters(list: impl Read) -> impl Iterator<Item = io::Result<char>> {
+    let mut list = BufReader::new(list);
+    let mut decoder = UTF_8.new_decoder();
+    let mut decoded = VecDeque::new();
+    let mut is_last = false;
 
-    if is_utf16 {
-        let mut whole = Vec::new();
-        if list.take(UTF16_BYTES_MAX + 1).read_to_end(&mut whole)? as u64 > UTF16_BYTES_MAX {
-            return Err(io::Error::other("the UTF-16 list is larger than 64 MiB; save the list as UTF-8"));
+    from_fn(move || {
+        while decoded.is_empty() && !is_last {
+            let bytes = match list.fill_buf() {
+                Ok(bytes) => bytes,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Some(Err(error)),
+            };
+            is_last = bytes.is_empty();
+
+            let mut text = String::with_capacity(decoder.max_utf8_buffer_length(bytes.len())?);
+            let (result, read) = decoder.decode_to_string_without_replacement(bytes, &mut text, is_last);
+            list.consume(read);
+
+            decoded.extend(text.chars());
+            if matches!(result, DecoderResult::Malformed(..)) {
+                decoded.push_back('\0');
+            }
         }
-        return decode_text(&whole).map(|text| Some(text.into_owned())).map_err(io::Error::other);
-    }
 
-    Ok(None)
+        decoded.pop_front().map(Ok)
+    })
 }
 
-fn decode_line((number, line): (usize, io::Result<Vec<u8>>)) -> io::Result<(usize, String)> {
-    let text = String::from_utf8(line?).ok().filter(|text| !text.contains('\0'));
-    let not_text = || io::Error::other(format!("line {number} is not UTF-8; save the list as UTF-8"));
-    Ok((number, text.ok_or_else(not_text)?))
+fn check_line((number, line): (usize, io::Result<String>)) -> io::Result<(usize, String)> {
+    let line = line?;
+    if line.contains('\0') {
+        return Err(io::Error::other(format!("line {number} is not UTF-8; save the list as UTF-8")));
+    }
+    Ok((number, line))
 }
 
 #[cfg(test)]
@@ -90,6 +97,27 @@ mod tests {
             assert_eq!(all(utf16), wanted, "{saved:?} in UTF-16");
         }
         assert_eq!(all(""), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_list_may_arrive_in_pieces_that_end_anywhere() {
+        let text = "\u{feff}größe\r\n\u{1F600}\u{fffd}\r\n";
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+
+        for saved in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            for cut in 0..saved.len() {
+                let pieces = io::Cursor::new(saved[..cut].to_vec()).chain(io::Cursor::new(saved[cut..].to_vec()));
+                let read: Vec<_> = lines(pieces).map(Result::unwrap).collect();
+                assert_eq!(read, [(1, "größe".to_owned()), (2, "\u{1F600}\u{fffd}".to_owned())], "{cut}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_list_that_ends_inside_a_character_is_rejected() {
+        for saved in [&b"a\nb\xc3"[..], b"\xff\xfea\0\n\0b", b"\xff\xfea\0\n\0\x00\xd8"] {
+            assert!(all(saved).unwrap_err().starts_with("line 2 "), "{saved:?}");
+        }
     }
 
     #[test]

@@ -1,10 +1,7 @@
 //! Decodes the bytes of a file as UTF-8 or UTF-16 text.
 
+use encoding_rs::UTF_8;
 use std::borrow::Cow;
-
-pub(crate) const UTF8_BOM: [u8; 3] = [0xEF, 0xBB, 0xBF];
-/// The little-endian and big-endian UTF-16 byte-order marks.
-pub(crate) const UTF16_BOMS: [[u8; 2]; 2] = [[0xFF, 0xFE], [0xFE, 0xFF]];
 
 /// The bytes are not valid text. Line numbers start at 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -20,33 +17,18 @@ pub enum TextDecodeError {
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark, and strips the byte-order mark.
 pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
-    let [low_first, high_first] = UTF16_BOMS;
-    let text = if let Some(units) = bytes.strip_prefix(&low_first) {
-        Cow::Owned(decode_utf16(units, u16::from_le_bytes)?)
-    } else if let Some(units) = bytes.strip_prefix(&high_first) {
-        Cow::Owned(decode_utf16(units, u16::from_be_bytes)?)
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    let line_of = |wanted: char| text.chars().take_while(|c| *c != wanted).filter(|c| *c == '\n').count() + 1;
+
+    if is_malformed && encoding == UTF_8 {
+        Err(TextDecodeError::NotUtf8 { line: line_of(char::REPLACEMENT_CHARACTER) })
+    } else if is_malformed {
+        Err(TextDecodeError::NotUtf16)
+    } else if text.contains('\0') {
+        Err(TextDecodeError::Nul { line: line_of('\0') })
     } else {
-        let bytes = bytes.strip_prefix(&UTF8_BOM).unwrap_or(bytes);
-        let line = |error: std::str::Utf8Error| line_at(bytes, error.valid_up_to());
-        Cow::Borrowed(std::str::from_utf8(bytes).map_err(|error| TextDecodeError::NotUtf8 { line: line(error) })?)
-    };
-
-    match text.find('\0') {
-        Some(at) => Err(TextDecodeError::Nul { line: line_at(text.as_bytes(), at) }),
-        None => Ok(text),
+        Ok(text)
     }
-}
-
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextDecodeError> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let units = pairs.iter().map(|pair| unit(*pair));
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    text.ok().filter(|_| rest.is_empty()).ok_or(TextDecodeError::NotUtf16)
-}
-
-/// Returns the 1-based number of the line that contains the byte at offset `at`.
-fn line_at(bytes: &[u8], at: usize) -> usize {
-    bytes.iter().take(at).filter(|byte| **byte == b'\n').count() + 1
 }
 
 #[cfg(test)]
@@ -60,7 +42,7 @@ mod tests {
 
     #[test]
     fn all_supported_encodings_decode_to_the_same_text() {
-        let plain = "größe\r\n\u{1F600}\n";
+        let plain = "größe\r\n\u{1F600}\u{fffd}\u{feff}\n";
         for saved in [
             plain.as_bytes().to_vec(),
             format!("\u{feff}{plain}").into_bytes(),
@@ -78,5 +60,6 @@ mod tests {
         let unmarked = &utf16("a\nb", u16::to_le_bytes)[2..];
         assert_eq!(decode_text(unmarked), Err(TextDecodeError::Nul { line: 1 }));
         assert_eq!(decode_text(b"\xff\xfea"), Err(TextDecodeError::NotUtf16));
+        assert_eq!(decode_text(b"\xff\xfe\x00\xd8a\x00"), Err(TextDecodeError::NotUtf16), "a lone surrogate");
     }
 }
