@@ -19,7 +19,7 @@ use rustls::{
     ClientConfig, RootCertStore,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier},
     pki_types::{
-        CertificateDer, PrivateKeyDer, ServerName,
+        CertificateDer, PrivateKeyDer,
         pem::{PemObject as _, SectionKind},
     },
 };
@@ -147,13 +147,6 @@ impl ClientTls {
         let config =
             builder.with_client_auth_cert(chain.der, key_der).map_err(|error| TlsError::Key(error.to_string()))?;
         Ok(ClientTls { config, verifier, authorities, identity: Some(ClientIdentity { chain: chain.pem, key }) })
-    }
-
-    /// Returns true if a configured authority could be the certificate of `host`. Only [`Self::verifier`] accepts that.
-    #[must_use]
-    pub fn needs_verifier(&self, host: &str) -> bool {
-        let mut authorities = self.authorities.iter().flat_map(|given| &given.der);
-        ServerName::try_from(host).is_ok_and(|name| authorities.any(|one| verifier::is_authority_with_name(one, &name)))
     }
 
     /// Trusts the authorities in `file`, or else the public ones. An error names the file and its `option`.

@@ -97,11 +97,6 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-pub(crate) fn is_authority_with_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
-    parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| parsed.is_ca())
-        && ParsedCertificate::try_from(certificate).is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
-}
-
 fn check_validity_and_purpose(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
     let validity = certificate.validity();
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);

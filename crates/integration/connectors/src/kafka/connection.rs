@@ -1,6 +1,5 @@
 //! Connects to a Kafka cluster, and explains failures to operators.
 
-use super::tunnel::Tunnel;
 use crate::Context;
 use futures_util::future::{join_all, select_ok};
 use krafka::{
@@ -12,7 +11,7 @@ use krafka::{
 };
 use rollcall_outbound_tls::ClientTls;
 use rollcall_resources::integration::{ConnectorError, KafkaConnectionSettings, KafkaSaslMechanism};
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,7 +43,6 @@ pub(super) struct Connection {
     pub(super) brokers: Vec<BrokerInfo>,
     /// Only a consumer exposes the client's metadata cache. This one is closed, which does not affect that.
     metadata: Consumer,
-    tunnel: Option<Arc<Tunnel>>,
 }
 
 impl Connection {
@@ -53,34 +51,13 @@ impl Connection {
         context: &Context,
         options: Options,
     ) -> Result<Self, ConnectorError> {
-        let tls = settings.tls.map(|tls| context.tls(tls)).transpose()?;
-        let connection = Self::bootstrap(settings, context, options, tls.as_ref()).await?;
-        // A broker that was just discovered may have another kind of certificate.
-        if connection.tunnel.is_none() && tls.as_ref().is_some_and(|tls| needs_tunnel(settings, context, tls)) {
-            return Self::bootstrap(settings, context, options, tls.as_ref()).await;
-        }
-        Ok(connection)
-    }
-
-    async fn bootstrap(
-        settings: KafkaConnectionSettings<'_>,
-        context: &Context,
-        options: Options,
-        tls: Option<&ClientTls>,
-    ) -> Result<Self, ConnectorError> {
         let mut security = authentication(settings, context)?;
-        let mut tunnel = None;
-        match tls {
-            Some(tls) if needs_tunnel(settings, context, tls) => {
-                let failed = |error| ConnectorError::new(format!("cannot open a loopback port for Kafka: {error}"));
-                tunnel = Some(Arc::new(Tunnel::open(tls.config.clone()).await.map_err(failed)?));
-            }
-            Some(tls) => security = security.with_tls(tls_config(tls)),
-            None => {}
+        if let Some(tls) = settings.tls {
+            security = security.with_tls(tls_config(&context.tls(tls)?));
         }
 
         let bootstrap = |servers: &[String]| {
-            let mut builder = Kafka::builder(servers.join(","))
+            let builder = Kafka::builder(servers.join(","))
                 .client_id(format!("rollcall-{}-{}", context.name, context.instance))
                 .security(security.clone())
                 .connect_timeout(CONNECT_TIMEOUT)
@@ -88,16 +65,12 @@ impl Connection {
                 .metadata_max_age(METADATA_MAX_AGE)
                 .allow_auto_create_topics(options.creates_topics);
 
-            if let Some(tunnel) = &tunnel {
-                builder = builder.proxy(tunnel.proxy.clone());
-            }
-
             bounded(async {
                 let kafka = builder.connect().await?;
                 let metadata = kafka.consumer_without_group().metrics_push(false).build().await?;
                 let brokers = metadata.fetch_metadata(None).await?.brokers;
                 metadata.close().await?;
-                Ok(Connection { kafka, brokers, metadata, tunnel: tunnel.clone() })
+                Ok(Connection { kafka, brokers, metadata })
             })
         };
 
@@ -108,7 +81,7 @@ impl Connection {
             Err(error) if !others.is_empty() => bootstrap(&others).await.map_err(|_| error),
             result => result,
         };
-        let connection = connection.map_err(|error| bootstrap_failure(settings, &detail(&error, tunnel.as_deref())))?;
+        let connection = connection.map_err(|error| bootstrap_failure(settings, &error.to_string()))?;
         *context.discovered.lock() = connection.brokers.iter().map(|broker| broker.address().to_string()).collect();
 
         // The client would only report a timeout, without the address.
@@ -168,7 +141,7 @@ impl Connection {
     pub(super) async fn failure(&self, action: &str, error: &KrafkaError) -> ConnectorError {
         use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
 
-        let detail = detail(error, self.tunnel.as_deref());
+        let detail = error.to_string();
         let advice = match code(error) {
             Some(TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed) => {
                 Some("the user is not authorized. Check its ACLs".to_owned())
@@ -240,14 +213,6 @@ fn authentication(settings: KafkaConnectionSettings<'_>, context: &Context) -> R
     })
 }
 
-fn needs_tunnel(settings: KafkaConnectionSettings<'_>, context: &Context, tls: &ClientTls) -> bool {
-    let discovered = context.discovered.lock();
-    settings.bootstrap_servers.iter().chain(discovered.iter()).any(|address| {
-        let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
-        tls.needs_verifier(host.trim_matches(['[', ']']))
-    })
-}
-
 fn tls_config(tls: &ClientTls) -> TlsConfig {
     let mut config = TlsConfig::new();
     if let Some(authorities) = &tls.authorities {
@@ -259,15 +224,6 @@ fn tls_config(tls: &ClientTls) -> TlsConfig {
     }
 
     config
-}
-
-fn detail(error: &KrafkaError, tunnel: Option<&Tunnel>) -> String {
-    match tunnel.filter(|_| code(error).is_none()).and_then(Tunnel::take_error) {
-        // The user has configured no proxy.
-        Some(cause) if error.to_string().contains("SOCKS5") => cause.to_string(),
-        Some(cause) => format!("{error}; {cause}"),
-        None => error.to_string().replace("SOCKS5 proxy", "TLS"),
-    }
 }
 
 /// The client reports most causes only as text. The tests check each phrase against the pinned version.
@@ -303,8 +259,8 @@ fn bootstrap_failure(settings: KafkaConnectionSettings<'_>, detail: &str) -> Con
 fn tls_advice(detail: &str) -> Option<&'static str> {
     if detail.contains("CaUsedAsEndEntity") {
         Some(
-            "the broker's self-signed certificate is not trusted for this address. Check tls.ca, which must contain each \
-             broker's certificate, and that subjectAltName lists the host name or IP address",
+            "the broker's certificate is marked as a certificate authority, which Kafka connections do not accept. Issue \
+             it again with basicConstraints=CA:FALSE, and check that tls.ca contains it or its issuer",
         )
     } else if detail.contains("invalid peer certificate") {
         Some("the broker's certificate is not trusted. Check tls.ca and the host name")

@@ -9,7 +9,6 @@ mod producer;
 mod round;
 mod runtime;
 mod topics;
-mod tunnel;
 
 use crate::Context;
 use rollcall_resources::integration::{KafkaSinkSettings, KafkaSourceSettings, Sink, Source};

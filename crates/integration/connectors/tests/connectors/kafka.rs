@@ -245,22 +245,25 @@ async fn outages_lose_and_reorder_nothing(server: &mut Kafka) {
 }
 
 #[tokio::test]
-async fn connections_are_secured_and_their_failures_explained() {
-    assert_secured(identity(), identity()).await;
+async fn a_certificate_that_is_its_own_authority_is_rejected_with_the_remedy() {
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let identity = TlsIdentity { certificate: params.self_signed(&key).unwrap().pem(), key: key.serialize_pem() };
+
+    let options = KafkaOptions { auto_create_topics: true, tls: Some(identity.clone()), advertised_port: None };
+    let Some(server) = Kafka::start("Kafka with an authority as its certificate", &options) else { return };
+
+    let mut more = login("SCRAM-SHA-512", PASSWORD);
+    more["tls"] = json!({"ca": identity.certificate});
+    let error = fixed_sink(&server.tls_address(), "created", more).check().await.unwrap_err();
+    assert!(error.message.contains("basicConstraints=CA:FALSE"), "{error}");
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_its_own_authority_is_accepted() {
-    let authority = || {
-        let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let key = rcgen::KeyPair::generate().unwrap();
-        TlsIdentity { certificate: params.self_signed(&key).unwrap().pem(), key: key.serialize_pem() }
-    };
-    assert_secured(authority(), authority()).await;
-}
-
-async fn assert_secured(identity: TlsIdentity, stranger: TlsIdentity) {
+async fn connections_are_secured_and_their_failures_explained() {
+    let stranger = identity();
+    let identity = identity();
     let advertised_port = free_port();
     let options =
         KafkaOptions { auto_create_topics: true, tls: Some(identity.clone()), advertised_port: Some(advertised_port) };
