@@ -43,7 +43,7 @@ pub(crate) fn parse_certificate(der: &CertificateDer<'_>) -> Option<ClientCertif
     let validity = certificate.validity();
     Some(ClientCertificate {
         fingerprint: fingerprint(der),
-        serial: hex(certificate.raw_serial()),
+        serial: hex::encode(certificate.raw_serial()),
         chain: Vec::new(),
         fields: Arc::new(subject_fields(certificate.subject())),
         distinguished_name: distinguished_name(certificate.subject()),
@@ -159,7 +159,7 @@ pub(crate) fn distinguished_name(subject: &X509Name<'_>) -> String {
                     match (short, one.as_str()) {
                         (Some((_, name)), Ok(value)) => format!("{name}={}", escape_value(value)),
                         (None, Ok(value)) => format!("{}={}", one.attr_type(), escape_value(value)),
-                        (_, Err(_)) => format!("{}=#{}", one.attr_type(), hex(one.as_slice())),
+                        (_, Err(_)) => format!("{}=#{}", one.attr_type(), hex::encode(one.as_slice())),
                     }
                 })
                 .collect();
@@ -203,10 +203,6 @@ fn alternative_names(certificate: &X509Certificate<'_>) -> Vec<String> {
     });
 
     names.take(ALTERNATIVE_NAMES_MAX).collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -42,10 +42,7 @@ impl<'a> ListedCertificates<'a> {
     #[must_use]
     pub fn contains(&self, certificate: &DeviceCertificate) -> bool {
         let Some(&(issuer, is_revoked)) = self.authorities.get(certificate.authority.as_str()) else { return false };
-        let hex = &certificate.serial;
-        let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-        let raw: Vec<u8> = (0..hex.len()).step_by(2).filter_map(byte).collect();
-        let serial = fixed_serial(&raw);
+        let serial = fixed_serial(&hex::decode(&certificate.serial).unwrap_or_default());
 
         let mut issuers = self.scopes.families(&issuer).iter().copied().chain([issuer]);
 

@@ -13,7 +13,7 @@ use actix_http::{
 };
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
-use std::{fmt::Write, sync::LazyLock};
+use std::sync::LazyLock;
 
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
@@ -247,13 +247,7 @@ fn matches_if_none_match(headers: &HeaderMap, tag: &HeaderValue) -> bool {
 }
 
 fn compute_etag(text: &str) -> HeaderValue {
-    let mut tag = String::from("\"");
-    for byte in Sha256::digest(text.as_bytes()).iter().take(ETAG_BYTES) {
-        // Writing into a string cannot fail.
-        let _written = write!(tag, "{byte:02x}");
-    }
-
-    tag.push('"');
+    let tag = format!("\"{}\"", hex::encode(&Sha256::digest(text.as_bytes())[..ETAG_BYTES]));
 
     // Quoted hex digits are always a valid header value. The fallback, an empty ETag, would only cause cache misses.
     HeaderValue::from_str(&tag).unwrap_or(HeaderValue::from_static("\"\""))

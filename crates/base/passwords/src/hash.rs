@@ -206,7 +206,5 @@ fn total_iterations(digest: Digest, iterations: u32, hash: &[u8]) -> u64 {
 }
 
 pub(crate) fn decode_hex(text: &str) -> Result<Vec<u8>, ForeignHashError> {
-    let digit = |character: u8| char::from(character).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(*pair.first()?)? * 16 + digit(*pair.get(1)?)?).ok();
-    text.as_bytes().chunks(2).map(byte).collect::<Option<_>>().ok_or(ForeignHashError::NotHexadecimal)
+    hex::decode(text).map_err(|_| ForeignHashError::NotHexadecimal)
 }

@@ -25,7 +25,7 @@ pub fn issue_token() -> IssuedToken {
     rand::rng().fill_bytes(&mut id);
     rand::rng().fill_bytes(&mut secret);
 
-    let id = id.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+    let id = hex::encode(id);
     let secret = URL_SAFE_NO_PAD.encode(secret);
     let plaintext = format!("{TOKEN_PREFIX}{id}_{secret}");
     IssuedToken { secret_hash: hash(secret.as_bytes()), id, plaintext }

@@ -57,9 +57,7 @@ impl<'a> Row<'a> {
     pub(super) fn bytes(self, position: usize) -> Option<Vec<u8>> {
         let text = self.values.get(position)?.as_deref()?;
         match text.strip_prefix("\\x").filter(|_| self.result.types.get(position) == Some(&BYTEA_OID)) {
-            Some(hex) => {
-                (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok()).collect()
-            }
+            Some(digits) => hex::decode(digits).ok(),
             None => Some(text.as_bytes().to_vec()),
         }
     }

@@ -56,8 +56,7 @@ impl<'r> SignedRequest<'r> {
             return None;
         }
 
-        let byte = |at| u8::from_str_radix(hex.get(at..at + 2).filter(|pair| !pair.starts_with('+'))?, 16).ok();
-        let signature = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+        let signature = hex::decode(hex).ok()?;
         Some(SignedRequest { secret_id, date, service, signed_headers, signature, timestamp: "", timestamp_s: 0 })
     }
 
@@ -117,7 +116,7 @@ impl<'r> SignedRequest<'r> {
 }
 
 fn sha256_hex(data: impl AsRef<[u8]>) -> String {
-    Sha256::digest(data).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(data))
 }
 
 fn mac(key: &[u8], text: &str) -> Option<Hmac<Sha256>> {

@@ -48,5 +48,5 @@ pub trait DeviceRegistry: Send + Sync + 'static {
 /// Returns the public id of a certificate: its fingerprint in hexadecimal.
 #[must_use]
 pub fn certificate_id(fingerprint: &[u8]) -> String {
-    fingerprint.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(fingerprint)
 }

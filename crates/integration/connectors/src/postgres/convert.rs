@@ -120,9 +120,7 @@ impl ColumnType {
             Ok(match (ColumnType { is_array: false, ..self }).convert_json(json)? {
                 Parameter::Null => "NULL".to_owned(),
                 Parameter::Text(text) => format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")),
-                Parameter::Binary(bytes) => {
-                    bytes.iter().fold(r"\\x".to_owned(), |hex, byte| hex + &format!("{byte:02x}"))
-                }
+                Parameter::Binary(bytes) => format!(r"\\x{}", hex::encode(bytes)),
             })
         };
 

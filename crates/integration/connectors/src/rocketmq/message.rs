@@ -49,8 +49,7 @@ fn key_or_hash(key: &str, bytes_max: usize) -> String {
         return key.to_owned();
     }
 
-    let hash: String = Sha1::digest(key).iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("sha1-{hash}")
+    format!("sha1-{}", hex::encode(Sha1::digest(key)))
 }
 
 fn properties(record: &SinkRecord) -> BTreeMap<String, String> {

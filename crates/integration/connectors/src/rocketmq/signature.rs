@@ -17,8 +17,7 @@ impl Signer {
 
     /// Returns the `authorization` header for a request with this `x-mq-date-time`.
     pub(super) fn authorization(&self, date_time: &str) -> String {
-        let signature = self.mac.clone().chain_update(date_time).finalize().into_bytes();
-        let signature: String = signature.iter().map(|byte| format!("{byte:02X}")).collect();
+        let signature = hex::encode_upper(self.mac.clone().chain_update(date_time).finalize().into_bytes());
 
         format!("MQv2-HMAC-SHA1 Credential={}, SignedHeaders=x-mq-date-time, Signature={signature}", self.access_key)
     }

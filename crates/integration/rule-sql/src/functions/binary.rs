@@ -59,23 +59,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     define("zip_uncompress", 1..=1, |call| transcode(call, bufread::ZlibDecoder::new(&*call.bytes(0)?))),
 ];
 
-fn to_hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 0xf])
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
-}
-
 fn prefixed_hex(call: &Call<'_>, prefix: &str) -> Evaluated<Value> {
-    Ok(format!("{prefix}{}", to_hex(&call.bytes(0)?).to_ascii_uppercase()).into())
+    Ok(format!("{prefix}{}", hex::encode_upper(call.bytes(0)?)).into())
 }
 
 /// An odd number of digits has an implied leading zero.
 fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte =
-        |pair: &[u8]| pair.iter().try_fold(0, |byte, digit| Some(byte << 4 | char::from(*digit).to_digit(16)? as u8));
-    text.as_bytes().rchunks(2).rev().map(byte).collect()
+    if text.len().is_multiple_of(2) { hex::decode(text).ok() } else { hex::decode(format!("0{text}")).ok() }
 }
 
 fn base64(call: &Call<'_>) -> Evaluated<GeneralPurpose> {
@@ -102,7 +92,7 @@ fn from_base64(call: &Call<'_>) -> Evaluated<Option<Value>> {
 
 fn hash<D: Digest>(call: &Call<'_>) -> Evaluated<Value> {
     call.context.work.spend(HASH_COST)?;
-    Ok(to_hex(&D::digest(call.bytes(0)?)).into())
+    Ok(hex::encode(D::digest(call.bytes(0)?)).into())
 }
 
 /// Joins all members. Each is charged, because even an empty one sets up a decompressor.

@@ -28,7 +28,7 @@ pub(crate) fn load_or_create(config: &mut Config) -> Result<(), StartError> {
 }
 
 fn create(directory: &Path, path: &Path) -> io::Result<()> {
-    let secret: String = rand::random::<[u8; SECRET_BYTES]>().iter().map(|byte| format!("{byte:02x}")).collect();
+    let secret = hex::encode(rand::random::<[u8; SECRET_BYTES]>());
 
     // Only its owner can read a temporary file.
     let mut file = NamedTempFile::new_in(directory)?;

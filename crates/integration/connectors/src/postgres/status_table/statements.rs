@@ -87,9 +87,7 @@ impl Layout {
             Some(Parameter::Null) if mapped.writes_null => Some(None),
             None | Some(Parameter::Null) => (!mapped.column.has_default && mapped.column.is_nullable).then_some(None),
             Some(Parameter::Text(text)) => Some(Some(text.clone())),
-            Some(Parameter::Binary(bytes)) => {
-                Some(Some(bytes.iter().fold(r"\x".to_owned(), |hex, byte| hex + &format!("{byte:02x}"))))
-            }
+            Some(Parameter::Binary(bytes)) => Some(Some(format!(r"\x{}", hex::encode(bytes)))),
         }
     }
 
