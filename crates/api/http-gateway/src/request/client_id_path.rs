@@ -5,6 +5,7 @@
 
 use crate::error_response::Problem;
 use actix_http::StatusCode;
+use percent_encoding::percent_decode;
 use rollcall_types::{ClientId, ClientIdError};
 use std::borrow::Cow;
 
@@ -49,38 +50,23 @@ pub fn percent_decoded(raw: &str, plus_is_space: bool) -> Result<Cow<'_, str>, B
 /// Percent-decodes once. Borrows the input if it contains nothing to decode. Set `plus_is_space` for a query string, in
 /// which `+` encodes a space.
 pub(crate) fn percent_decoded_bytes(raw: &str, plus_is_space: bool) -> Result<Cow<'_, [u8]>, BadClientId> {
-    let needs_decoding = |byte: &u8| *byte == b'%' || (plus_is_space && *byte == b'+');
+    let is_space = |byte: &u8| plus_is_space && *byte == b'+';
     let bytes = raw.as_bytes();
-    let Some(first_encoded) = bytes.iter().position(needs_decoding) else {
+    if !bytes.iter().any(|byte| *byte == b'%' || is_space(byte)) {
         return Ok(Cow::Borrowed(bytes));
-    };
+    }
 
     let mut decoded = Vec::with_capacity(bytes.len());
-    decoded.extend_from_slice(&bytes[..first_encoded]);
-
-    let mut rest = bytes[first_encoded..].iter();
-    while let Some(&byte) = rest.next() {
-        decoded.push(match byte {
-            b'%' => {
-                let high = rest.next().copied().and_then(hex_digit).ok_or(BadClientId::BadEscape)?;
-                let low = rest.next().copied().and_then(hex_digit).ok_or(BadClientId::BadEscape)?;
-                high << 4 | low
-            }
-            b'+' if plus_is_space => b' ',
-            other => other,
-        });
+    for (index, part) in bytes.split(is_space).enumerate() {
+        if index > 0 {
+            decoded.push(b' ');
+        }
+        decoded.extend(percent_decode(part));
     }
 
-    Ok(Cow::Owned(decoded))
-}
-
-fn hex_digit(byte: u8) -> Option<u8> {
-    match byte {
-        b'0'..=b'9' => Some(byte - b'0'),
-        b'a'..=b'f' => Some(byte - b'a' + 10),
-        b'A'..=b'F' => Some(byte - b'A' + 10),
-        _ => None,
-    }
+    // The library leaves an invalid escape as it is. A valid one shortens the text by two bytes.
+    let escapes = bytes.iter().filter(|byte| **byte == b'%').count();
+    if decoded.len() + 2 * escapes == bytes.len() { Ok(Cow::Owned(decoded)) } else { Err(BadClientId::BadEscape) }
 }
 
 impl From<BadClientId> for Problem {

@@ -1,5 +1,6 @@
 //! The sentences and the link with which events and lists explain an alert.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use rollcall_fleets::{Alert, AlertCondition, AlertDetails, AlertSubject, ClearReason, FleetCounts, GroupSubject};
 use rollcall_types::DisconnectReason;
 use time::UtcDateTime;
@@ -131,17 +132,9 @@ pub fn link(alert: &Alert) -> Option<String> {
     })
 }
 
-fn percent_encoded(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded += &format!("%{byte:02X}");
-        }
-    }
-
-    encoded
+fn percent_encoded(text: &str) -> PercentEncode<'_> {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(text, ESCAPED)
 }
 
 /// Adds the date unless the alert was raised on the same day.
