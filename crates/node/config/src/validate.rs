@@ -386,7 +386,7 @@ impl Validator {
             }
 
             self.check_range(&format!("{place}.retain"), policy.retain, (1, 3));
-            if let Some(ip) = policy.ip.as_deref().filter(|ip| !is_ip_or_cidr(ip)) {
+            if let Some(ip) = policy.ip.as_deref().filter(|ip| rollcall_cluster::Network::parse(ip).is_err()) {
                 self.add_error(format!(
                     "{place}.ip must be an IP address or a CIDR block such as 10.0.0.0/8, not {ip:?}"
                 ));
@@ -476,15 +476,4 @@ fn is_loopback(address: &str) -> bool {
 
 pub(crate) fn is_loopback_host(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
-fn is_ip_or_cidr(text: &str) -> bool {
-    match text.split_once('/') {
-        None => text.parse::<IpAddr>().is_ok(),
-        Some((address, bits)) => match (address.parse::<IpAddr>(), bits.parse::<u8>()) {
-            (Ok(IpAddr::V4(_)), Ok(bits)) => bits <= 32,
-            (Ok(IpAddr::V6(_)), Ok(bits)) => bits <= 128,
-            _ => false,
-        },
-    }
 }

@@ -1,12 +1,13 @@
 //! Parses the query parameters that searches share, and encodes their cursors.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use ipnet::IpNet;
 use rollcall_http_gateway::{
     error_response::Problem,
     request::parameters::{BadParameter, Parameters},
 };
 use rollcall_search::{Rank, SearchText, Window};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 const LIMIT_DEFAULT: u16 = 100;
 const LIMIT_MAX: u64 = 1_000;
@@ -61,22 +62,12 @@ fn ordering(parameters: &Parameters<'_>) -> String {
 
 /// Returns the first and the last address of a CIDR block or a single address.
 pub(super) fn address_range(given: &str) -> Option<(IpAddr, IpAddr)> {
-    let (address, prefix) = match given.split_once('/') {
-        Some((address, prefix)) => (address, Some(prefix.parse::<u32>().ok()?)),
-        None => (given, None),
-    };
-
-    match address.parse::<IpAddr>().ok()?.to_canonical() {
-        IpAddr::V4(ip) if prefix.is_none_or(|bits| bits <= 32) => {
-            let host = Ipv4Addr::from_bits(prefix.and_then(|bits| u32::MAX.checked_shr(bits)).unwrap_or(0));
-            Some((IpAddr::V4(ip & !host), IpAddr::V4(ip | host)))
-        }
-        IpAddr::V6(ip) if prefix.is_none_or(|bits| bits <= 128) => {
-            let host = Ipv6Addr::from_bits(prefix.and_then(|bits| u128::MAX.checked_shr(bits)).unwrap_or(0));
-            Some((IpAddr::V6(ip & !host), IpAddr::V6(ip | host)))
-        }
-        _ => None,
+    if let Ok(address) = given.parse::<IpAddr>() {
+        return Some((address.to_canonical(), address.to_canonical()));
     }
+
+    let block: IpNet = given.parse().ok()?;
+    Some((block.network(), block.broadcast()))
 }
 
 #[cfg(test)]

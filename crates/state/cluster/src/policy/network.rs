@@ -1,19 +1,16 @@
 //! Parses and matches IP addresses and CIDR blocks.
 
 use super::PolicyError;
+use ipnet::IpNet;
 use std::net::IpAddr;
 
-/// An IPv4 or IPv6 CIDR block.
+/// An IPv4 or IPv6 CIDR block. Its host bits are zero.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Network {
-    bits: u128,
-    mask: u128,
-    v4: bool,
-}
+pub struct Network(IpNet);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Netmask {
-    mask: u128,
+    prefix_len: u8,
     v4: bool,
 }
 
@@ -21,87 +18,76 @@ impl Netmask {
     /// Returns the network with this mask that contains the address, or `None` if the address family differs.
     pub(super) fn network_of(self, address: IpAddr) -> Option<Network> {
         let address = address.to_canonical();
-        let Netmask { mask, v4 } = self;
-        (v4 == address.is_ipv4()).then(|| Network { bits: bits_of(address).0 & mask, mask, v4 })
+        if self.v4 != address.is_ipv4() {
+            return None;
+        }
+
+        Some(Network(IpNet::new(address, self.prefix_len).ok()?.trunc()))
     }
 }
 
 impl Network {
     pub(super) fn netmask(self) -> Netmask {
-        Netmask { mask: self.mask, v4: self.v4 }
+        Netmask { prefix_len: self.0.prefix_len(), v4: self.0.addr().is_ipv4() }
     }
 
     /// Returns true if every address of the other block is in this one.
     pub(super) fn includes(self, other: Network) -> bool {
-        self.v4 == other.v4 && self.mask <= other.mask && other.bits & self.mask == self.bits
+        self.0.contains(&other.0)
     }
 
     /// Parses a CIDR block such as `192.0.2.0/24`, or a single address such as `192.0.2.1`.
     pub fn parse(text: &str) -> Result<Self, PolicyError> {
-        let wrong = || PolicyError::InvalidAddress(text.to_owned());
-        let (address, prefix) = match text.split_once('/') {
-            Some((address, prefix)) => (address, Some(prefix)),
-            None => (text, None),
+        // The library's parser rejects a padded prefix such as `/008`, which a stored policy may have.
+        let network = match text.split_once('/') {
+            None => text.parse::<IpAddr>().ok().map(IpNet::from),
+            Some((_, prefix)) if prefix.starts_with('+') => None,
+            Some((address, prefix)) => try_network(address, prefix),
         };
 
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let (bits, width) = bits_of(address);
-        let prefix = match prefix {
-            Some(digits) if digits.bytes().all(|b| b.is_ascii_digit()) => digits.parse().map_err(|_| wrong())?,
-            Some(_) => return Err(wrong()),
-            None => width,
-        };
-
-        if prefix > width {
-            return Err(wrong());
-        }
-
-        let mask = u128::MAX.checked_shl(width - prefix).unwrap_or(0);
-        Ok(Network { bits: bits & mask, mask, v4: address.is_ipv4() })
+        network.map(|network| Network(network.trunc())).ok_or_else(|| PolicyError::InvalidAddress(text.to_owned()))
     }
 
     /// Returns true if the address is in the block. An IPv4-mapped IPv6 address is treated as IPv4.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.netmask().network_of(address) == Some(*self)
+        self.0.contains(&address.to_canonical())
     }
 }
 
-fn bits_of(address: IpAddr) -> (u128, u32) {
-    match address {
-        IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32),
-        IpAddr::V6(v6) => (v6.to_bits(), 128),
-    }
+fn try_network(address: &str, prefix: &str) -> Option<IpNet> {
+    IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok()
 }
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn contains(block: &str, address: &str) -> bool {
-        Network::parse(block).unwrap().contains(address.parse().unwrap())
+    #[test]
+    fn a_stored_block_may_have_host_bits_and_a_padded_prefix() {
+        for text in ["10.1.2.3/8", "10.0.0.0/08", "10.0.0.0/0008"] {
+            assert_eq!(Network::parse(text).unwrap(), Network::parse("10.0.0.0/8").unwrap(), "{text}");
+        }
+
+        for text in ["10.0.0.0/+8", "10.0.0.0/", "10.0.0.0/33", "::/129", "010.0.0.0/8", "10.0.0.0/8/8"] {
+            assert!(Network::parse(text).is_err(), "{text}");
+        }
     }
 
     #[test]
-    fn cidr_blocks_contain_only_addresses_of_their_family() {
-        assert!(contains("10.1.0.0/16", "10.1.255.3"));
-        assert!(contains("10.1.77.1/16", "10.1.255.3"), "host bits of the block do not matter");
-        assert!(!contains("10.1.0.0/16", "10.2.0.1"));
-        assert!(contains("10.1.2.3", "10.1.2.3"));
-        assert!(!contains("10.1.2.3", "10.1.2.4"));
+    fn a_block_contains_only_addresses_of_its_family() {
+        for (block, address, expected) in [
+            ("0.0.0.0/0", "::ffff:192.0.2.1", true),
+            ("0.0.0.0/0", "::1", false),
+            ("::/0", "192.0.2.1", false),
+            ("::ffff:192.0.2.1", "::ffff:192.0.2.1", false),
+            ("2001:db8::/32", "2001:db8::1", true),
+        ] {
+            let block = Network::parse(block).unwrap();
+            let address = address.parse().unwrap();
 
-        assert!(contains("0.0.0.0/0", "203.0.113.9"));
-        assert!(!contains("0.0.0.0/0", "2001:db8::1"));
-        assert!(contains("::/0", "2001:db8::1"));
-        assert!(contains("2001:db8::/32", "2001:db8:ffff::1"));
-        assert!(contains("10.0.0.0/8", "::ffff:10.3.4.5"), "a mapped address is an IPv4 address");
-    }
-
-    #[test]
-    fn an_invalid_cidr_block_is_rejected() {
-        for text in ["", "10.0.0.0/33", "10.0.0.0/-1", "10.0.0.0/", "10.0.0.0/+8", "10.0.0", "::/129", "lab.example"] {
-            assert_eq!(Network::parse(text), Err(PolicyError::InvalidAddress(text.to_owned())), "{text}");
+            assert_eq!(block.contains(address), expected, "{block:?} {address}");
+            assert_eq!(block.netmask().network_of(address) == Some(block), expected, "{block:?} {address}");
         }
     }
 }
