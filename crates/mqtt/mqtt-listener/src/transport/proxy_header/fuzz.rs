@@ -10,7 +10,8 @@ type Read = fn(&[u8]) -> Result<Option<SocketAddr>, HeaderError>;
 fn header(bytes: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
     match bytes.split_at_checked(V2_FIXED_BYTES) {
         Some((fixed, rest)) if fixed.starts_with(V2_SIGNATURE) => {
-            v2(fixed[12], fixed[13], rest).map(|header| header.client)
+            let len = u16::try_from(rest.len()).unwrap().to_be_bytes();
+            v2(&[&fixed[..14], &len, rest].concat()).map(|header| header.client)
         }
         _ if bytes.starts_with(V1_SIGNATURE) => v1(bytes),
         _ => Err(HeaderError::Malformed),
@@ -18,7 +19,7 @@ fn header(bytes: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
 }
 
 fn examples() -> Vec<Vec<u8>> {
-    let second = |family: u8, rest: &[u8]| [&V2_SIGNATURE[..], &[0x21, family, 0, 12], rest].concat();
+    let second = |family: u8, rest: &[u8]| [V2_SIGNATURE, &[0x21, family, 0, 12], rest].concat();
     let four = [192, 0, 2, 7, 10, 0, 0, 1, 0x1F, 0x90, 0x07, 0x5B];
     vec![
         b"PROXY TCP4 192.0.2.7 10.0.0.1 8080 1883\r\n".to_vec(),

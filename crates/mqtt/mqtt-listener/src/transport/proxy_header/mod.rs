@@ -1,13 +1,14 @@
-//! Parses the PROXY protocol header, versions 1 and 2 (HAProxy, "The PROXY protocol", 2.1 and 2.2), in which a load
+//! Reads the PROXY protocol header, versions 1 and 2 (HAProxy, "The PROXY protocol", 2.1 and 2.2), in which a load
 //! balancer reports the client's address. The header is read before any other data. A malformed header closes the
 //! connection.
 //!
 //! The header is not authenticated and can claim anything, so the caller checks who sent it.
 
-use std::{
-    io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+use ppp::{
+    v1,
+    v2::{self, PROTOCOL_PREFIX as V2_SIGNATURE, Type, TypeLengthValues},
 };
+use std::{borrow::Cow, io, net::SocketAddr};
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
 /// The length of the shortest header, `PROXY UNKNOWN` with CRLF. It does not exceed the fixed part of version 2.
@@ -18,7 +19,8 @@ const V1_BYTES_MAX: usize = 107;
 const V2_FIXED_BYTES: usize = 16;
 /// The maximum accepted length of the variable part of a version 2 header (addresses and TLVs).
 const V2_VARIABLE_BYTES_MAX: usize = 2048;
-const V2_SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
+/// The byte after the signature if the load balancer has opened the connection itself.
+const V2_LOCAL: u8 = 0x20;
 const V1_SIGNATURE: &[u8] = b"PROXY ";
 
 #[derive(Debug, Default)]
@@ -48,19 +50,17 @@ pub(crate) async fn read(tcp: &mut TcpStream) -> Result<ProxyHeader, HeaderError
     tcp.read_exact(&mut head).await?;
 
     if head.starts_with(V2_SIGNATURE) {
-        let last = tcp.read_u8().await?;
-        let mut fixed = [0; V2_FIXED_BYTES];
-        fixed[..HEADER_BYTES_MIN].copy_from_slice(&head);
-        fixed[HEADER_BYTES_MIN] = last;
-
-        let len = usize::from(u16::from_be_bytes([fixed[14], fixed[15]]));
+        let len_low = tcp.read_u8().await?;
+        let len = usize::from(u16::from_be_bytes([head[14], len_low]));
         if len > V2_VARIABLE_BYTES_MAX {
             return Err(HeaderError::Malformed);
         }
 
-        let mut rest = vec![0; len];
-        tcp.read_exact(&mut rest).await?;
-        return v2(fixed[12], fixed[13], &rest);
+        let mut header = vec![0; V2_FIXED_BYTES + len];
+        header[..HEADER_BYTES_MIN].copy_from_slice(&head);
+        header[HEADER_BYTES_MIN] = len_low;
+        tcp.read_exact(&mut header[V2_FIXED_BYTES..]).await?;
+        return v2(&header);
     }
 
     if !head.starts_with(V1_SIGNATURE) {
@@ -90,106 +90,67 @@ pub(crate) async fn read(tcp: &mut TcpStream) -> Result<ProxyHeader, HeaderError
 }
 
 fn v1(line: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
-    let text =
-        line.strip_suffix(b"\r\n").and_then(|line| std::str::from_utf8(line).ok()).ok_or(HeaderError::Malformed)?;
-    let mut words = text.split(' ');
-    let _ = words.next();
+    let v1::Header { header, addresses } = line.try_into().map_err(|_| HeaderError::Malformed)?;
 
-    let family = words.next();
-    if family == Some("UNKNOWN") {
-        return Ok(None); // the rest of the line must be ignored
+    // The library accepts a sign before a port, and other line endings.
+    if header.len() != line.len() || !header.ends_with("\r\n") || header.contains('+') {
+        return Err(HeaderError::Malformed);
     }
 
-    let rest: Vec<&str> = words.collect();
-    let [source, destination, source_port, destination_port] = rest[..] else { return Err(HeaderError::Malformed) };
-
-    let address = |text: &str| -> Option<IpAddr> {
-        match family {
-            Some("TCP4") => text.parse::<Ipv4Addr>().ok().map(IpAddr::V4),
-            Some("TCP6") => text.parse::<Ipv6Addr>().ok().map(IpAddr::V6),
-            _ => None,
-        }
-    };
-
-    let port = |text: &str| -> Option<u16> {
-        let is_plain = text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
-        text.parse().ok().filter(|_| is_plain)
-    };
-
-    let whole = (address(source), address(destination), port(source_port), port(destination_port));
-    match whole {
-        (Some(ip), Some(_), Some(port), Some(_)) => Ok(Some(SocketAddr::new(ip, port))),
-        _ => Err(HeaderError::Malformed),
-    }
+    Ok(match addresses {
+        v1::Addresses::Unknown => None,
+        v1::Addresses::Tcp4(tcp) => Some((tcp.source_address, tcp.source_port).into()),
+        v1::Addresses::Tcp6(tcp) => Some((tcp.source_address, tcp.source_port).into()),
+    })
 }
 
-fn v2(version_and_command: u8, family: u8, rest: &[u8]) -> Result<ProxyHeader, HeaderError> {
-    const LOCAL: u8 = 0x20;
-    const PROXY: u8 = 0x21;
-    const UNSPECIFIED: u8 = 0x00;
-    const TCP4: u8 = 0x11;
-    const TCP6: u8 = 0x21;
-
-    match version_and_command {
-        LOCAL => return Ok(ProxyHeader::default()), // the variable part must be ignored
-        PROXY => {}
-        _ => return Err(HeaderError::Malformed),
+fn v2(bytes: &[u8]) -> Result<ProxyHeader, HeaderError> {
+    // The rest of such a header must be ignored, but the library would validate it.
+    if bytes.get(V2_SIGNATURE.len()) == Some(&V2_LOCAL) {
+        return Ok(ProxyHeader::default());
     }
 
-    let (source, additions) = match family {
-        UNSPECIFIED => return Ok(ProxyHeader::default()),
-        TCP4 => {
-            let (addresses, additions) = rest.split_first_chunk::<12>().ok_or(HeaderError::Malformed)?;
-            let [a, b, c, d, _, _, _, _, high, low, _, _] = *addresses;
-            (SocketAddr::from(([a, b, c, d], u16::from_be_bytes([high, low]))), additions)
-        }
-        TCP6 => {
-            let (ip, after) = rest.split_first_chunk::<16>().ok_or(HeaderError::Malformed)?;
-            let (_, after) = after.split_first_chunk::<16>().ok_or(HeaderError::Malformed)?;
-            let ([high, low, _, _], additions) = after.split_first_chunk::<4>().ok_or(HeaderError::Malformed)?;
-            (SocketAddr::from((*ip, u16::from_be_bytes([*high, *low]))), additions)
-        }
+    let header = v2::Header::try_from(bytes).map_err(|_| HeaderError::Malformed)?;
+    let client = match (header.protocol, header.addresses) {
+        (v2::Protocol::Unspecified, v2::Addresses::Unspecified) => return Ok(ProxyHeader::default()),
+        (v2::Protocol::Stream, v2::Addresses::IPv4(tcp)) => (tcp.source_address, tcp.source_port).into(),
+        (v2::Protocol::Stream, v2::Addresses::IPv6(tcp)) => (tcp.source_address, tcp.source_port).into(),
         _ => return Err(HeaderError::Malformed), // UDP and Unix sockets are not supported
     };
 
-    let entries = tlvs(additions).ok_or(HeaderError::Malformed)?;
-    Ok(ProxyHeader { client: Some(source), certificate_name: verified_name(&entries).map(str::to_owned) })
+    let certificate_name = single(header.tlvs(), Type::SSL)?.and_then(|ssl| verified_name(&ssl));
+    Ok(ProxyHeader { client: Some(client), certificate_name })
 }
 
-/// Splits type-length-value entries (section 2.2.7). Returns `None` if one is incomplete.
-fn tlvs(mut bytes: &[u8]) -> Option<Vec<(u8, &[u8])>> {
-    let mut entries = Vec::new();
-    while let Some(([kind, high, low], after)) = bytes.split_first_chunk::<3>() {
-        let (value, rest) = after.split_at_checked(usize::from(u16::from_be_bytes([*high, *low])))?;
-        entries.push((*kind, value));
-        bytes = rest;
+/// Returns the value of a type that occurs exactly once. Fails if any entry is incomplete.
+fn single(entries: TypeLengthValues<'_>, kind: Type) -> Result<Option<Cow<'_, [u8]>>, HeaderError> {
+    let mut value = None;
+    let mut count = 0;
+    for entry in entries {
+        let entry = entry.map_err(|_| HeaderError::Malformed)?;
+        if entry.kind == u8::from(kind) {
+            value = Some(entry.value);
+            count += 1;
+        }
     }
-    bytes.is_empty().then_some(entries)
-}
 
-/// Returns the value of a type that occurs exactly once.
-fn single<'a>(entries: &[(u8, &'a [u8])], kind: u8) -> Option<&'a [u8]> {
-    let mut values = entries.iter().filter(|entry| entry.0 == kind).map(|entry| entry.1);
-    let first = values.next()?;
-    values.next().is_none().then_some(first)
+    Ok(value.filter(|_| count == 1))
 }
 
 /// Returns the common name from `PP2_TYPE_SSL`, if the client presented a certificate and it passed verification.
-fn verified_name<'a>(entries: &[(u8, &'a [u8])]) -> Option<&'a str> {
-    const SSL: u8 = 0x20;
-    const COMMON_NAME: u8 = 0x22;
+fn verified_name(ssl: &[u8]) -> Option<String> {
     const USED_TLS: u8 = 0b001;
 
     // On this connection, or in the session that it resumes.
     const PRESENTED_CERTIFICATE: u8 = 0b110;
 
     // The four bytes are the error code of the verification.
-    let [flags, 0, 0, 0, 0, nested @ ..] = single(entries, SSL)? else { return None };
+    let [flags, 0, 0, 0, 0, nested @ ..] = ssl else { return None };
     if flags & USED_TLS == 0 || flags & PRESENTED_CERTIFICATE == 0 {
         return None;
     }
 
-    let name = std::str::from_utf8(single(&tlvs(nested)?, COMMON_NAME)?).ok()?;
+    let name = String::from_utf8(single(nested.into(), Type::SSLCommonName).ok()??.into_owned()).ok()?;
     (!name.is_empty() && !name.contains(char::is_control)).then_some(name)
 }
 
@@ -217,7 +178,7 @@ mod tests {
 
     fn second(version_and_command: u8, family: u8, rest: &[u8]) -> Vec<u8> {
         let len = u16::try_from(rest.len()).unwrap().to_be_bytes();
-        [&V2_SIGNATURE[..], &[version_and_command, family], &len, rest].concat()
+        [V2_SIGNATURE, &[version_and_command, family], &len, rest].concat()
     }
 
     const FOUR: &[u8] = &[192, 0, 2, 7, 10, 0, 0, 1, 0x1F, 0x90, 0x07, 0x5B];
@@ -237,6 +198,7 @@ mod tests {
             (second(0x21, 0x00, b""), None),
             (second(0x20, 0x00, b""), None),
             (second(0x20, 0x11, FOUR), None),
+            (second(0x20, 0x11, b""), None),
         ] {
             let client = client.map(|client| client.parse().unwrap());
             let (result, rest) = header(&[&bytes[..], b"\x10\x0aMQTT\n"].concat()).await;
@@ -250,6 +212,7 @@ mod tests {
         for bytes in [
             &b"\x10\x12\x00\x04MQTT\x04\x02\x00\x3c\x00\x06cli311"[..],
             b"PROXY TCP4 192.0.2.7 10.0.0.1 8080 1883\n",
+            b"PROXY TCP4 192.0.2.7 10.0.0.1 8080 1883 \n",
             b"PROXY TCP4 192.0.2.7 10.0.0.1 8080\r\n",
             b"PROXY TCP4 192.0.2.7 10.0.0.1 8080 1883 1\r\n",
             b"PROXY TCP4 192.0.2.7  10.0.0.1 8080 1883\r\n",
@@ -281,7 +244,7 @@ mod tests {
     fn only_the_unambiguous_name_of_a_verified_certificate_is_read() {
         let name = |flags: u8, error: u8, nested: &[u8]| {
             let ssl = [0x20, 0, 5 + nested.len() as u8, flags, 0, 0, 0, error];
-            v2(0x21, 0x11, &[FOUR, &ssl[..], nested].concat()).unwrap().certificate_name
+            v2(&second(0x21, 0x11, &[FOUR, &ssl[..], nested].concat())).unwrap().certificate_name
         };
 
         let meter = b"\x21\0\x07TLSv1.3\x22\0\x05meter";
