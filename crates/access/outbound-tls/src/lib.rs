@@ -13,8 +13,7 @@ mod version_one;
 pub use files::{PasswordFile, PemInput, TlsFiles, TlsPem};
 pub use provider::crypto_provider;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
-use rollcall_text_files::{Pem, PemError};
+use rollcall_text_files::{Pem, PemError, encode_pem};
 use rustls::{
     ClientConfig, RootCertStore,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier},
@@ -193,7 +192,7 @@ pub fn repair_stored_pem(pem: Vec<u8>) -> Vec<u8> {
             _ => return None,
         };
 
-        Some(format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(der)))
+        Some(encode_pem(label, &der))
     };
 
     let text = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);

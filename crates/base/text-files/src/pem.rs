@@ -1,8 +1,12 @@
 //! Parses PEM (RFC 7468) leniently and re-encodes it in the canonical form that every library accepts.
+//!
+//! No library splits the blocks: `rustls-pki-types` and `pem` silently skip one whose BEGIN line is damaged, which could
+//! drop a revocation list, and their errors name no line.
 
 use crate::text::{TextDecodeError, decode_text};
+use asn1_rs::{Any, FromDer as _};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use std::fmt::Write as _;
+use pem::{EncodeConfig, LineEnding};
 
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
@@ -14,7 +18,6 @@ const TRUSTED_CERTIFICATE: &str = "TRUSTED CERTIFICATE";
 const REVOCATION_LIST: &str = "X509 CRL";
 const PRIVATE_KEY: &str = "PRIVATE KEY";
 const PUBLIC_KEY: &str = "PUBLIC KEY";
-const BASE64_LINE_LENGTH: usize = 64;
 
 /// The file is not valid PEM or lacks the required block. Line numbers start at 1.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -187,24 +190,14 @@ fn reject_stray_delimiters(first_line: usize, between: &str) -> Result<(), PemEr
 }
 
 fn first_der_element(der: &[u8]) -> Option<&[u8]> {
-    let (&length, behind) = der.get(1..)?.split_first()?;
-    // A DER length byte below 0x80 is the length itself. Otherwise, its low seven bits give the number of length bytes
-    // that follow.
-    let digits = if length < 0x80 { 0 } else { usize::from(length & 0x7F) };
-    let long = behind.get(..digits).filter(|_| digits <= 4)?;
-    let length =
-        if digits == 0 { usize::from(length) } else { long.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)) };
-    der.get(..length.checked_add(2 + digits)?)
+    let (rest, _) = Any::from_der(der).ok()?;
+    der.strip_suffix(rest)
 }
 
-fn encode_pem(label: &str, der: &[u8]) -> String {
-    let mut pem = format!("{BEGIN}{label}{DASHES}\n");
-    let content = STANDARD.encode(der);
-    for line in content.as_bytes().chunks(BASE64_LINE_LENGTH) {
-        let _ = writeln!(pem, "{}", String::from_utf8_lossy(line));
-    }
-    let _ = writeln!(pem, "{END}{label}{DASHES}");
-    pem
+/// Encodes one block in canonical form.
+#[must_use]
+pub fn encode_pem(label: &str, der: &[u8]) -> String {
+    pem::encode_config(&pem::Pem::new(label, der), EncodeConfig::new().set_line_ending(LineEnding::LF))
 }
 
 #[cfg(test)]

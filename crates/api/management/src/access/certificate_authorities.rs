@@ -6,12 +6,12 @@ use crate::{
     json_body::{body, with_cause},
 };
 use actix_http::{Request, Response, StatusCode};
-use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use rollcall_api_model as api;
 use rollcall_cluster::{Authority, ClusterState, ManagedChange};
 use rollcall_contracts::certificate_id;
 use rollcall_http_gateway::{error_response::Problem, response::json};
+use rollcall_text_files::encode_pem;
 use rollcall_tls::{
     ListReach, check_authority, is_authority_listed, is_signed_by, issuer_id, parse_uploaded_certificate,
 };
@@ -40,15 +40,8 @@ fn view(id: &str, authority: &Authority) -> api::CertificateAuthority {
         not_after: authority.not_after_s,
         registered_at: authority.registered_at.unix_ms(),
         changed_at: authority.changed_at.unix_ms(),
-        certificate: pem(&authority.der),
+        certificate: encode_pem("CERTIFICATE", &authority.der),
     }
-}
-
-/// Encodes a DER certificate as PEM (RFC 7468).
-fn pem(der: &[u8]) -> String {
-    let text = STANDARD.encode(der);
-    let lines: Vec<&str> = text.as_bytes().chunks(64).filter_map(|line| std::str::from_utf8(line).ok()).collect();
-    format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
 }
 
 /// Lists the certificate authorities.
