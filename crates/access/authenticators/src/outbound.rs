@@ -48,8 +48,7 @@ pub(crate) fn client(tls: &OutboundTls, proxies: &Proxies, within: RequestTimeou
 }
 
 fn route(proxies: &Proxies, url: &Url) -> Route {
-    let port = url.port_or_known_default().unwrap_or_default();
-    proxies.route(url.scheme() == "https", url.host_str().unwrap_or_default(), port)
+    proxies.route(url.scheme() == "https", url.host_str().unwrap_or_default())
 }
 
 /// Describes a failed request by the proxy's fault, or else by `cause` and the route.

@@ -1,111 +1,64 @@
 //! The hosts that are contacted directly: those in `NO_PROXY`, and those that only this machine can reach.
 
-use std::net::IpAddr;
+use http::Uri;
+use hyper_util::client::proxy::matcher::Matcher;
+use ipnet::IpNet;
+use std::{net::IpAddr, sync::Arc};
 
-/// A host in the form in which it is compared.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Host {
-    /// In lower case, without a final dot.
-    Name(String),
-    Address(IpAddr),
+/// The entries of `NO_PROXY`.
+#[derive(Clone, Debug)]
+pub(crate) struct Exclusions {
+    list: String,
+    matcher: Arc<Matcher>,
 }
 
-impl Host {
-    pub(crate) fn new(text: &str) -> Host {
-        match text.trim_matches(['[', ']']).parse::<IpAddr>() {
-            Ok(address) => Host::Address(address.to_canonical()),
-            Err(_) => Host::Name(text.trim_end_matches('.').to_ascii_lowercase()),
-        }
-    }
+impl Exclusions {
+    pub(crate) fn new(entries: &[&str]) -> Exclusions {
+        let list = entries.join(",");
 
-    /// Returns true if the host would mean another machine to a proxy. Plain HTTP that is allowed only on loopback
-    /// relies on this to stay off the network.
-    pub(crate) fn is_local(&self) -> bool {
-        match self {
-            Host::Name(name) => is_in_domain(name, "localhost"),
-            Host::Address(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_unspecified() || ip.is_link_local(),
-            Host::Address(IpAddr::V6(ip)) => ip.is_loopback() || ip.is_unspecified() || ip.is_unicast_link_local(),
-        }
-    }
-}
-
-/// One entry of `NO_PROXY`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Exclusion {
-    Everything,
-    /// An address, or a domain with its subdomains.
-    Host {
-        host: Host,
-        port: Option<u16>,
-    },
-    Network {
-        address: IpAddr,
-        prefix_bits: u32,
-    },
-}
-
-impl Exclusion {
-    /// Returns `None` for an entry in an unknown form, which may be meant for another program.
-    pub(crate) fn parse(entry: &str) -> Option<Exclusion> {
-        if entry == "*" {
-            return Some(Exclusion::Everything);
-        }
-
-        if let Some((address, prefix_bits)) = entry.split_once('/') {
-            let address: IpAddr = address.trim_matches(['[', ']']).parse().ok()?;
-            let prefix_bits = prefix_bits.parse().ok().filter(|bits| *bits <= bits_of(address).1)?;
-            return Some(Exclusion::Network { address, prefix_bits });
-        }
-
-        if let host @ Host::Address(_) = Host::new(entry) {
-            return Some(Exclusion::Host { host, port: None });
-        }
-
-        let (host, port) = match entry.rsplit_once(':') {
-            Some((host, port)) => (host, Some(port.parse().ok()?)),
-            None => (entry, None),
-        };
-        let host = Host::new(host.strip_prefix("*.").or_else(|| host.strip_prefix('.')).unwrap_or(host));
-
-        let is_name_character = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-        match &host {
-            Host::Name(name) if name.is_empty() || !name.bytes().all(is_name_character) => None,
-            _ => Some(Exclusion::Host { host, port }),
-        }
+        // The library applies the list only if it has a proxy. This one is never contacted.
+        let matcher = Matcher::builder().all("proxy.invalid").no(&list).build_lossy();
+        Exclusions { list, matcher: Arc::new(matcher) }
     }
 
     /// A name is not resolved, so it never matches an address or a network.
-    pub(crate) fn matches(&self, target: &Host, target_port: u16) -> bool {
-        match (self, target) {
-            (Exclusion::Everything, _) => true,
-            (Exclusion::Host { port: Some(port), .. }, _) if *port != target_port => false,
-            (Exclusion::Host { host: Host::Name(domain), .. }, Host::Name(name)) => is_in_domain(name, domain),
-            (Exclusion::Host { host, .. }, _) => host == target,
-            (Exclusion::Network { address, prefix_bits }, Host::Address(target)) => {
-                is_in_network(*target, *address, *prefix_bits)
-            }
-            (Exclusion::Network { .. }, Host::Name(_)) => false,
-        }
+    pub(crate) fn contains(&self, host: &str) -> bool {
+        let url = match address_of(host) {
+            Some(IpAddr::V4(address)) => format!("http://{address}"),
+            Some(IpAddr::V6(address)) => format!("http://[{address}]"),
+            None => format!("http://{host}"),
+        };
+
+        Uri::try_from(url).is_ok_and(|url| self.matcher.intercept(&url).is_none())
     }
 }
 
-fn is_in_domain(name: &str, domain: &str) -> bool {
-    name.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-}
-
-fn is_in_network(address: IpAddr, network: IpAddr, prefix_bits: u32) -> bool {
-    let (address, width) = bits_of(address);
-    let (network, network_width) = bits_of(network);
-
-    width == network_width && (address ^ network).checked_shr(width - prefix_bits).unwrap_or(0) == 0
-}
-
-/// Returns the address as a number, and its width in bits.
-fn bits_of(address: IpAddr) -> (u128, u32) {
-    match address {
-        IpAddr::V4(address) => (address.to_bits().into(), u32::BITS),
-        IpAddr::V6(address) => (address.to_bits(), u128::BITS),
+impl PartialEq for Exclusions {
+    fn eq(&self, other: &Self) -> bool {
+        self.list == other.list
     }
+}
+
+impl Eq for Exclusions {}
+
+/// Returns false for an entry that the library would take for a domain, although no host can match it.
+pub(crate) fn is_supported(entry: &str) -> bool {
+    let is_name = entry != "." && entry.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    is_name || entry == "*" || entry.parse::<IpAddr>().is_ok() || entry.parse::<IpNet>().is_ok()
+}
+
+/// Returns true if the host would mean another machine to a proxy. Plain HTTP that is allowed only on loopback relies
+/// on this to stay off the network.
+pub(crate) fn is_local(host: &str) -> bool {
+    match address_of(host) {
+        Some(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_unspecified() || ip.is_link_local(),
+        Some(IpAddr::V6(ip)) => ip.is_loopback() || ip.is_unspecified() || ip.is_unicast_link_local(),
+        None => host.trim_end_matches('.').rsplit('.').next().is_some_and(|top| top.eq_ignore_ascii_case("localhost")),
+    }
+}
+
+fn address_of(host: &str) -> Option<IpAddr> {
+    Some(host.trim_matches(['[', ']']).parse::<IpAddr>().ok()?.to_canonical())
 }
 
 #[cfg(test)]
@@ -116,16 +69,14 @@ mod tests {
     fn an_entry_matches_a_domain_an_address_or_a_network() {
         for (entry, host, expected) in [
             ("*", "a.test", true),
+            ("*", "192.0.2.1", true),
             ("corp.test", "corp.test", true),
             ("corp.test", "id.CORP.test.", true),
             ("corp.test", "notcorp.test", false),
             (".Corp.test", "corp.test", true),
-            ("*.corp.test", "a.b.corp.test", true),
-            ("corp.test:443", "id.corp.test", true),
-            ("corp.test:8443", "id.corp.test", false),
             ("192.0.2.1", "192.0.2.1", true),
             ("192.0.2.1", "192.0.2.10", false),
-            ("192.0.2.1:443", "[::ffff:192.0.2.1]", true),
+            ("192.0.2.1", "[::ffff:192.0.2.1]", true),
             ("192.0.2.0/25", "192.0.2.127", true),
             ("192.0.2.0/25", "192.0.2.128", false),
             ("0.0.0.0/0", "a.test", false),
@@ -133,17 +84,17 @@ mod tests {
             ("::/0", "2001:db8::1", true),
             ("2001:db8::/32", "[2001:db8::1]", true),
             ("2001:db8::1", "[2001:db8:0::1]", true),
-            ("[2001:db8::1]:443", "2001:db8::1", true),
-            ("[2001:db8::1]:80", "2001:db8::1", false),
+            ("2001:db8::1", "2001:db8::1", true),
         ] {
-            assert_eq!(Exclusion::parse(entry).unwrap().matches(&Host::new(host), 443), expected, "{entry} {host}");
+            assert!(is_supported(entry), "{entry}");
+            assert_eq!(Exclusions::new(&[entry]).contains(host), expected, "{entry} {host}");
         }
     }
 
     #[test]
     fn other_forms_are_not_understood() {
-        for entry in [".", "192.0.*", "<local>", "192.0.2.0/33", "http://a.test", "a.test:port", "a.test;b.test"] {
-            assert_eq!(Exclusion::parse(entry), None, "{entry}");
+        for entry in [".", "192.0.*", "<local>", "192.0.2.0/33", "http://a.test", "a.test:443", "a.test;b.test"] {
+            assert!(!is_supported(entry), "{entry}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Reads the proxy variables, and chooses the route to a host.
 
 use crate::{
-    exclusions::{Exclusion, Host},
+    exclusions::{Exclusions, is_local, is_supported},
     proxy::Proxy,
     route::Route,
 };
@@ -16,7 +16,7 @@ const EXCLUSIONS: [&str; 2] = ["no_proxy", "NO_PROXY"];
 pub struct Proxies {
     https: Route,
     http: Route,
-    exclusions: Vec<Exclusion>,
+    exclusions: Option<Exclusions>,
     warnings: Vec<String>,
 }
 
@@ -39,29 +39,31 @@ impl Proxies {
         }
 
         let Some((variable, list)) = find(variables, EXCLUSIONS) else { return Ok(proxies) };
-        for (index, entry) in list.replace(',', " ").split_whitespace().enumerate() {
-            match Exclusion::parse(entry) {
-                Some(exclusion) => proxies.exclusions.push(exclusion),
-                None if is_enabled => proxies.warnings.push(format!(
-                    "entry {} of {variable} is ignored; use a domain, an address or a network such as 10.0.0.0/8",
-                    index + 1
-                )),
-                None => {}
+        let entries = list.split(|c: char| c == ',' || c.is_whitespace()).filter(|entry| !entry.is_empty());
+        let entries: Vec<&str> = entries.map(|entry| entry.strip_prefix("*.").unwrap_or(entry)).collect();
+        proxies.exclusions = Some(Exclusions::new(&entries));
+
+        for (number, entry) in (1..).zip(entries) {
+            if is_enabled && !is_supported(entry) {
+                proxies.warnings.push(format!(
+                    "entry {number} of {variable} is ignored; use a domain, an address or a network such as \
+                     10.0.0.0/8, without a port"
+                ));
             }
         }
+
         Ok(proxies)
     }
 
     /// Returns the route for requests to a host. An IPv6 address may have brackets.
     #[must_use]
-    pub fn route(&self, is_https: bool, host: &str, port: u16) -> Route {
-        let host = Host::new(host);
-        if host.is_local() {
+    pub fn route(&self, is_https: bool, host: &str) -> Route {
+        let route = if is_https { &self.https } else { &self.http };
+        if *route == Route::Direct || is_local(host) {
             return Route::Direct;
         }
 
-        let route = if is_https { &self.https } else { &self.http };
-        if !self.exclusions.iter().any(|exclusion| exclusion.matches(&host, port)) {
+        if !self.exclusions.as_ref().is_some_and(|exclusions| exclusions.contains(host)) {
             return route.clone();
         }
 
@@ -99,16 +101,16 @@ mod tests {
     }
 
     fn address(proxies: &Proxies, is_https: bool, host: &str) -> Option<String> {
-        proxies.route(is_https, host, 443).proxy().map(|proxy| proxy.address().to_owned())
+        proxies.route(is_https, host).proxy().map(|proxy| proxy.address().to_owned())
     }
 
     #[test]
     fn variables_alone_redirect_nothing_even_if_they_are_invalid() {
         let proxies = proxies(false, &[("HTTPS_PROXY", "socks5://p"), ("http_proxy", "p:1"), ("NO_PROXY", "b.test,<")]);
 
-        assert_eq!(proxies.route(true, "a.test", 443), Route::Disabled { variable: "HTTPS_PROXY" });
-        assert_eq!(proxies.route(false, "a.test", 80), Route::Disabled { variable: "http_proxy" });
-        assert_eq!(proxies.route(true, "b.test", 443), Route::Direct);
+        assert_eq!(proxies.route(true, "a.test"), Route::Disabled { variable: "HTTPS_PROXY" });
+        assert_eq!(proxies.route(false, "a.test"), Route::Disabled { variable: "http_proxy" });
+        assert_eq!(proxies.route(true, "b.test"), Route::Direct);
         assert!(proxies.warnings().is_empty());
     }
 
@@ -119,7 +121,7 @@ mod tests {
         assert_eq!(address(&proxies(true, &both), false, "a.test").unwrap(), "c:3");
 
         let only_https = proxies(true, &[("HTTPS_PROXY", "a:1")]);
-        assert_eq!(only_https.route(false, "a.test", 80), Route::Unset { variable: "HTTP_PROXY" });
+        assert_eq!(only_https.route(false, "a.test"), Route::Unset { variable: "HTTP_PROXY" });
     }
 
     #[test]
@@ -127,17 +129,17 @@ mod tests {
         let proxies = proxies(true, &[("HTTP_PROXY", "p:1")]);
 
         for host in ["localhost", "a.LOCALHOST.", "127.0.0.2", "[::1]", "::ffff:127.0.0.1", "0.0.0.0", "fe80::1"] {
-            assert_eq!(proxies.route(false, host, 80), Route::Direct, "{host}");
+            assert_eq!(proxies.route(false, host), Route::Direct, "{host}");
         }
         assert!(address(&proxies, false, "localhost.test").is_some());
     }
 
     #[test]
     fn an_unknown_exclusion_is_reported_and_the_others_apply() {
-        let proxies = proxies(true, &[("HTTPS_PROXY", "p:1"), ("no_proxy", "a.test, 192.0.*,,b.test c.test")]);
+        let proxies = proxies(true, &[("HTTPS_PROXY", "p:1"), ("no_proxy", "a.test, 192.0.*,,b.test *.c.test")]);
 
-        for host in ["a.test", "b.test", "c.test"] {
-            assert_eq!(proxies.route(true, host, 443), Route::Excluded);
+        for host in ["a.test", "b.test", "c.test", "a.b.c.test"] {
+            assert_eq!(proxies.route(true, host), Route::Excluded);
         }
         assert!(matches!(proxies.warnings(), [warning] if warning.starts_with("entry 2 of no_proxy")));
     }

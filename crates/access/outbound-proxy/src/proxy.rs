@@ -2,7 +2,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use std::fmt;
+use std::{error::Error, fmt, iter::successors};
 use url::{Host, Url};
 
 #[derive(Clone, PartialEq, Eq)]
@@ -81,13 +81,31 @@ impl Proxy {
 
     /// Explains that the proxy has rejected a request, with the status if it is known.
     #[must_use]
-    pub fn explain_rejection(&self, status: Option<u16>) -> String {
+    pub(crate) fn explain_rejection(&self, status: Option<u16>) -> String {
         let advice = "check that it allows and reaches this host, or add the host to NO_PROXY";
         match status {
             Some(407) if self.credentials.is_some() => format!("{self} rejected its username and password"),
             Some(407) => format!("{self} requires a username and a password in its URL"),
             Some(status) => format!("{self} responded with status {status}; {advice}"),
             None => format!("{self} refused the connection to the host; {advice}"),
+        }
+    }
+
+    /// Explains an error of the HTTP library while it connected. Returns `None` unless the proxy is the cause.
+    #[must_use]
+    pub fn explain_connect_error(&self, is_https: bool, error: &(dyn Error + 'static)) -> Option<String> {
+        // The library does not export the type of these errors.
+        let causes: Vec<String> = successors(Some(error), |error| (*error).source()).map(ToString::to_string).collect();
+        let tunnel_error = causes.iter().find_map(|cause| cause.strip_prefix("tunnel error: "));
+        let root_cause = causes.last()?;
+
+        match tunnel_error {
+            Some("proxy authorization required") => Some(self.explain_rejection(Some(407))),
+            Some("failed to create underlying connection") => Some(self.explain_outage(root_cause)),
+            Some(_) => Some(self.explain_rejection(None)),
+            None if is_https => None,
+            // Plain HTTP needs no tunnel, so the only connection is the one to the proxy.
+            None => Some(self.explain_outage(root_cause)),
         }
     }
 

@@ -1,7 +1,7 @@
 //! How a request reaches its host, and what that means for a failure.
 
 use crate::proxy::Proxy;
-use std::{error::Error, iter::successors};
+use std::error::Error;
 
 /// All routes but [`Route::Through`] are direct connections, for different reasons.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -48,21 +48,7 @@ impl Route {
     /// Explains an error of the HTTP library while it connected. Returns `None` unless the proxy is the cause.
     #[must_use]
     pub fn explain_connect_error(&self, is_https: bool, error: &(dyn Error + 'static)) -> Option<String> {
-        let proxy = self.proxy()?;
-
-        // The library does not export the type of these errors.
-        let causes: Vec<String> = successors(Some(error), |error| (*error).source()).map(ToString::to_string).collect();
-        let tunnel_error = causes.iter().find_map(|cause| cause.strip_prefix("tunnel error: "));
-        let root_cause = causes.last()?;
-
-        match tunnel_error {
-            Some("proxy authorization required") => Some(proxy.explain_rejection(Some(407))),
-            Some("failed to create underlying connection") => Some(proxy.explain_outage(root_cause)),
-            Some(_) => Some(proxy.explain_rejection(None)),
-            None if is_https => None,
-            // Plain HTTP needs no tunnel, so the only connection is the one to the proxy.
-            None => Some(proxy.explain_outage(root_cause)),
-        }
+        self.proxy()?.explain_connect_error(is_https, error)
     }
 
     /// Explains a response to plain HTTP. Returns `None` unless the proxy has recognizably sent it instead of the host.

@@ -66,7 +66,7 @@ impl Client {
             .pool_idle_timeout(POOL_IDLE_TIMEOUT);
         let failed = |error| ConnectorError::new(format!("cannot create the HTTP client: {}", explain(&error)));
 
-        let route = context.proxies.route(target.tls, &target.host, target.port);
+        let route = context.proxies.route(target.tls, &target.host);
         if let Some(proxy) = route.proxy() {
             builder = builder.proxy(reqwest::Proxy::all(proxy.reveal_url()).map_err(failed)?);
             secrets.extend(proxy.secrets());

@@ -350,12 +350,12 @@ fn proxy_variables_apply_only_with_use_proxy() {
 
     for variables in [valid, invalid] {
         let loaded = load("", &variables).unwrap();
-        assert_eq!(loaded.config.outbound.proxies.route(true, "a.test", 443).proxy(), None);
+        assert_eq!(loaded.config.outbound.proxies.route(true, "a.test").proxy(), None);
         assert_eq!(loaded.warnings, load("", &[]).unwrap().warnings);
     }
 
     let loaded = load(ENABLED, &valid).unwrap();
-    assert!(loaded.config.outbound.proxies.route(true, "a.test", 443).proxy().is_some());
+    assert!(loaded.config.outbound.proxies.route(true, "a.test").proxy().is_some());
     assert!(!format!("{loaded:?} {:?}", loaded.entries()).contains("hunter2"));
 
     assert!(refused(ENABLED, &invalid)[0].contains("HTTPS_PROXY must start with http://"));
