@@ -211,7 +211,7 @@ fn written(
 }
 
 fn parse(answer: &[u8], has_body: bool) -> Option<Response> {
-    let head = parse_head(answer, 0).ok()??;
+    let head = parse_head(answer).ok()??;
     let (lines, rest) = answer.split_at(head.bytes);
     let lines = std::str::from_utf8(lines).ok()?;
     let fields = lines.lines().skip(1).filter_map(|line| line.split_once(':'));

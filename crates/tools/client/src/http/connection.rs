@@ -94,12 +94,10 @@ impl HttpConnection {
         self.send(request, deadline).await?;
 
         let mut filled = 0;
-        let mut searched = 0;
         let mut head = None;
         loop {
             if head.is_none() {
-                head = parse_head(&self.buffer[..filled], searched).map_err(|_| ExchangeError::Malformed)?;
-                searched = filled;
+                head = parse_head(&self.buffer[..filled]).map_err(|_| ExchangeError::Malformed)?;
             }
 
             if let Some(head) = head {

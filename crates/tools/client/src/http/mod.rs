@@ -1,6 +1,6 @@
-//! A minimal HTTP/1.1 client for benchmarks and the demo.
+//! A minimal HTTP/1.1 client for benchmarks.
 //!
-//! It does not support redirects, cookies or proxies. Commands such as `rollcall status` use a full client instead.
+//! A full client allocates for each request, so the load generator would measure itself. Commands and the demo use one.
 
 mod authorization;
 mod client_id_path;

@@ -1,5 +1,9 @@
-//! A minimal HTTP/1.x response parser (RFC 9112). It finds the status and the body, and determines whether the
-//! connection can be reused.
+//! Finds the status and the body of an HTTP/1.x response (RFC 9112), and determines whether the connection can be
+//! reused.
+
+use httparse::{EMPTY_HEADER, Header, Status};
+
+const HEADERS_MAX: usize = 64;
 
 /// A complete response that borrows the connection's buffers.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,7 +18,11 @@ pub struct Response<'a> {
 impl Response<'_> {
     /// Returns the trimmed value of the first header with this name, or `None` if it is absent or not UTF-8.
     pub fn header(&self, name: &str) -> Option<&str> {
-        header(self.head, name.as_bytes()).and_then(|value| std::str::from_utf8(value).ok())
+        let mut headers = [EMPTY_HEADER; HEADERS_MAX];
+        let mut response = httparse::Response::new(&mut headers);
+        response.parse(self.head).ok()?;
+
+        str::from_utf8(header(response.headers, name)?).ok()
     }
 }
 
@@ -44,41 +52,32 @@ pub struct Head {
     pub keep_alive: bool,
 }
 
-/// Parses the status line and headers, or returns `None` if they are incomplete. The first `searched` bytes are known
-/// not to contain the empty line that ends them.
-pub fn parse_head(bytes: &[u8], searched: usize) -> Result<Option<Head>, Malformed> {
-    let from = searched.saturating_sub(3);
-    let Some(end) = bytes.get(from..).and_then(|tail| find(tail, b"\r\n\r\n")).map(|at| from + at + 4) else {
-        return Ok(None);
-    };
-
-    let head = &bytes[..end];
-
-    // The status line has the form `HTTP/1.1 200 OK`.
-    let version = head.get(..9).ok_or(Malformed)?;
-    if !version.starts_with(b"HTTP/1.") || version[8] != b' ' {
+/// Parses the status line and headers, or returns `None` if they are incomplete.
+pub fn parse_head(bytes: &[u8]) -> Result<Option<Head>, Malformed> {
+    // The library skips empty lines, but here they would be surplus bytes of the previous response.
+    if bytes.starts_with(b"\r\n") {
         return Err(Malformed);
     }
 
-    let code = head.get(9..12).ok_or(Malformed)?;
-    if !code.iter().all(u8::is_ascii_digit) {
-        return Err(Malformed);
-    }
+    let mut headers = [EMPTY_HEADER; HEADERS_MAX];
+    let mut response = httparse::Response::new(&mut headers);
+    let Status::Complete(end) = response.parse(bytes).map_err(|_| Malformed)? else { return Ok(None) };
+    let status = response.code.ok_or(Malformed)?;
 
-    let status = code.iter().fold(0_u16, |sum, digit| sum * 10 + u16::from(digit - b'0'));
-    let connection = header(head, b"connection");
+    let connection = header(response.headers, "connection");
     let keep_alive = match connection {
         Some(value) if value.eq_ignore_ascii_case(b"close") => false,
         Some(value) if value.eq_ignore_ascii_case(b"keep-alive") => true,
-        _ => version[7] == b'1',
+        _ => response.version == Some(1),
     };
 
     let body = if status == 204 || status == 304 {
         BodyEnd::Length(0)
-    } else if let Some(length) = header(head, b"content-length") {
+    } else if let Some(length) = header(response.headers, "content-length") {
         let text = std::str::from_utf8(length).map_err(|_| Malformed)?;
         BodyEnd::Length(text.parse().map_err(|_| Malformed)?)
-    } else if header(head, b"transfer-encoding").is_some_and(|value| value.eq_ignore_ascii_case(b"chunked")) {
+    } else if header(response.headers, "transfer-encoding").is_some_and(|value| value.eq_ignore_ascii_case(b"chunked"))
+    {
         BodyEnd::Chunked
     } else {
         BodyEnd::Close
@@ -93,24 +92,18 @@ pub fn decode_chunks(bytes: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>, 
     body.clear();
     let mut at = 0;
     loop {
-        let Some(line) = bytes.get(at..).and_then(|rest| find(rest, b"\r\n")) else { return Ok(None) };
-        let size = std::str::from_utf8(&bytes[at..at + line]).map_err(|_| Malformed)?;
-        let size = size.split(';').next().unwrap_or_default().trim();
-        let size = usize::from_str_radix(size, 16).map_err(|_| Malformed)?;
-        at += line + 2;
+        let parsed = httparse::parse_chunk_size(&bytes[at..]).map_err(|_| Malformed)?;
+        let Status::Complete((line, size)) = parsed else { return Ok(None) };
+        at += line;
 
         if size == 0 {
-            // The last chunk is followed by optional trailer lines and an empty line.
-            loop {
-                let Some(line) = bytes.get(at..).and_then(|rest| find(rest, b"\r\n")) else { return Ok(None) };
-                at += line + 2;
-                if line == 0 {
-                    return Ok(Some(at));
-                }
-            }
+            let mut trailers = [EMPTY_HEADER; HEADERS_MAX];
+            let parsed = httparse::parse_headers(&bytes[at..], &mut trailers).map_err(|_| Malformed)?;
+            let Status::Complete((length, _)) = parsed else { return Ok(None) };
+            return Ok(Some(at + length));
         }
 
-        let end = at.checked_add(size).ok_or(Malformed)?;
+        let end = usize::try_from(size).ok().and_then(|size| at.checked_add(size)).ok_or(Malformed)?;
         let Some(chunk) = bytes.get(at..end) else { return Ok(None) };
         body.extend_from_slice(chunk);
 
@@ -122,15 +115,8 @@ pub fn decode_chunks(bytes: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>, 
     }
 }
 
-fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
-    bytes.windows(wanted.len()).position(|window| window == wanted)
-}
-
-fn header<'a>(head: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
-    head.split(|byte| *byte == b'\n').skip(1).find_map(|line| {
-        let value = line.get(name.len()..)?.strip_prefix(b":")?;
-        line[..name.len()].eq_ignore_ascii_case(name).then(|| value.trim_ascii())
-    })
+fn header<'a>(headers: &[Header<'a>], name: &str) -> Option<&'a [u8]> {
+    headers.iter().find(|header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value)
 }
 
 #[cfg(test)]
@@ -142,13 +128,11 @@ mod tests {
         let bytes = b"HTTP/1.1 200 OK\r\ncontent-LENGTH:  15\r\nRollcall-Node: n1\r\n\r\n{\"online\":true}";
         let end = bytes.len() - 15;
         for cut in 0..end {
-            assert_eq!(parse_head(&bytes[..cut], 0), Ok(None), "{cut}");
+            assert_eq!(parse_head(&bytes[..cut]), Ok(None), "{cut}");
         }
 
-        for searched in [0, 10, end - 1] {
-            let head = parse_head(bytes, searched).unwrap().unwrap();
-            assert_eq!((head.status, head.bytes, head.body, head.keep_alive), (200, end, BodyEnd::Length(15), true));
-        }
+        let head = parse_head(bytes).unwrap().unwrap();
+        assert_eq!((head.status, head.bytes, head.body, head.keep_alive), (200, end, BodyEnd::Length(15), true));
 
         let response = Response { status: 200, head: &bytes[..end], body: &bytes[end..] };
         assert_eq!(response.header("rollcall-node"), Some("n1"));
@@ -165,7 +149,7 @@ mod tests {
             ("HTTP/1.1 200 OK\r\n\r\n", false),
             ("HTTP/1.1 204 No Content\r\n\r\n", true),
         ] {
-            assert_eq!(parse_head(head.as_bytes(), 0).unwrap().unwrap().keep_alive, expected, "{head}");
+            assert_eq!(parse_head(head.as_bytes()).unwrap().unwrap().keep_alive, expected, "{head}");
         }
     }
 
@@ -178,7 +162,7 @@ mod tests {
             "HTTP/1.1 200 OK\r\nContent-Length: many\r\n\r\n",
             "\r\n\r\n",
         ] {
-            assert_eq!(parse_head(head.as_bytes(), 0), Err(Malformed), "{head}");
+            assert_eq!(parse_head(head.as_bytes()), Err(Malformed), "{head}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! Parses and resolves the URL of an HTTP server.
 
 use std::net::SocketAddr;
+use url::{Position, Url};
 
 /// A URL of the form `http[s]://host[:port][/base]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,48 +20,21 @@ impl HttpUrl {
     /// Parses a URL. Its scheme must be `http` or `https`.
     pub fn parse(url: &str) -> Result<HttpUrl, String> {
         let wrong = |why: &str| format!("cannot benchmark the URL {url:?}: {why}");
-        let (is_tls, rest) = match url.split_once("://") {
-            Some(("http", rest)) => (false, rest),
-            Some(("https", rest)) => (true, rest),
-            Some((scheme, _)) => return Err(wrong(&format!("only http and https are supported, not {scheme}"))),
-            None => return Err(wrong("it must begin with http:// or https://")),
-        };
+        if !url.starts_with("http://") && !url.starts_with("https://") {
+            return Err(wrong("it must begin with http:// or https://"));
+        }
 
-        let (authority, base) = match rest.find('/') {
-            Some(slash) => rest.split_at(slash),
-            None => (rest, ""),
-        };
-        if authority.contains('@') || base.contains(['?', '#']) {
+        let url = Url::parse(url).map_err(|error| wrong(&error.to_string()))?;
+        if url.authority().contains('@') || url.query().is_some() || url.fragment().is_some() {
             return Err(wrong("it must consist of host, port and path only"));
         }
 
-        let (host, port) = match authority.strip_prefix('[') {
-            Some(v6) => {
-                let (host, port) = v6.split_once(']').ok_or_else(|| wrong("a bracket is not closed"))?;
-                (host, port.strip_prefix(':'))
-            }
-            None => match authority.split_once(':') {
-                Some((host, port)) => (host, Some(port)),
-                None => (authority, None),
-            },
-        };
-
-        let port = match port {
-            Some(port) => port.parse().map_err(|_| wrong("its port is invalid"))?,
-            None if is_tls => 443,
-            None => 80,
-        };
-
-        if host.is_empty() || authority.contains(char::is_whitespace) {
-            return Err(wrong("it has no valid host"));
-        }
-
         Ok(HttpUrl {
-            is_tls,
-            authority: authority.to_owned(),
-            host: host.to_owned(),
-            port,
-            base: base.trim_end_matches('/').to_owned(),
+            is_tls: url.scheme() == "https",
+            authority: url.authority().to_owned(),
+            host: url[Position::BeforeHost..Position::AfterHost].trim_matches(['[', ']']).to_owned(),
+            port: url.port_or_known_default().unwrap_or_default(),
+            base: url.path().trim_end_matches('/').to_owned(),
         })
     }
 
@@ -94,12 +68,12 @@ mod tests {
     #[test]
     fn an_invalid_url_is_rejected_with_a_message() {
         for (url, why) in [
-            ("ftp://a", "only http and https are supported"),
+            ("ftp://a", "must begin with http://"),
             ("a:8080", "must begin with http://"),
-            ("http://", "has no valid host"),
-            ("http://a:port", "port is invalid"),
+            ("http://", "empty host"),
+            ("http://a:port", "invalid port"),
             ("http://u:p@a", "host, port and path only"),
-            ("http://[::1", "not closed"),
+            ("http://[::1", "invalid IPv6 address"),
         ] {
             let failure = HttpUrl::parse(url).unwrap_err();
             assert!(failure.contains(why), "{url}: {failure:?}");
