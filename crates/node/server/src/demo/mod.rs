@@ -7,6 +7,7 @@
 mod checker;
 mod devices;
 mod fleet;
+mod http;
 mod mqtt_client;
 mod node_process;
 mod ports;

@@ -1,12 +1,15 @@
 //! Sends status queries to the demo's nodes and waits until all nodes respond.
 
-use super::{PASSWORD, USERNAME, checker::ReportedStatus, node_process::NodeProcess};
-use rollcall_client::http::{HttpConnection, basic, encode_segment};
-use rollcall_terminal::failure::Failure;
-use std::{
-    net::{Ipv4Addr, SocketAddr},
-    time::{Duration, Instant},
+use super::{
+    PASSWORD, USERNAME,
+    checker::ReportedStatus,
+    http::{self, cause},
+    node_process::NodeProcess,
 };
+use reqwest::Method;
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::failure::Failure;
+use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, interval};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -17,29 +20,20 @@ const PROBE_CLIENT_ID: &str = "nobody";
 
 /// Queries the status of one client on the node with this HTTP port.
 pub(super) async fn query_status(port: u16, id: &str) -> ReportedStatus {
-    let deadline = Instant::now() + QUERY_TIMEOUT;
-    let request = format!(
-        "GET /client-id/{}/status HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nAuthorization: {}\r\nConnection: close\r\n\r\n",
-        encode_segment(id),
-        basic(USERNAME, PASSWORD)
-    );
+    try_query_status(port, id).await.unwrap_or_else(ReportedStatus::Unknown)
+}
 
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let mut connection = match HttpConnection::open(address, deadline).await {
-        Ok(connection) => connection,
-        Err(error) => return ReportedStatus::Unknown(error.to_string()),
-    };
+async fn try_query_status(port: u16, id: &str) -> Result<ReportedStatus, String> {
+    let request = http::request(Method::GET, port, &format!("/client-id/{}/status", encode_segment(id)))?;
+    let response = request.basic_auth(USERNAME, Some(PASSWORD)).timeout(QUERY_TIMEOUT).send().await.map_err(cause)?;
+    let node = response.headers().get("Rollcall-Node").and_then(|node| node.to_str().ok());
+    let node = node.unwrap_or_default().to_owned();
 
-    match connection.exchange(request.as_bytes(), deadline).await {
-        Ok(response) => match (response.status, response.body) {
-            (200, b"{\"online\":true}") => {
-                ReportedStatus::Online { node: response.header("Rollcall-Node").unwrap_or_default().to_owned() }
-            }
-            (200, b"{\"online\":false}") => ReportedStatus::Offline,
-            (200, body) => ReportedStatus::Unknown(format!("200 {}", String::from_utf8_lossy(body))),
-            (status, _) => ReportedStatus::Unknown(status.to_string()),
-        },
-        Err(error) => ReportedStatus::Unknown(error.to_string()),
+    match (response.status().as_u16(), response.text().await.map_err(cause)?.as_str()) {
+        (200, r#"{"online":true}"#) => Ok(ReportedStatus::Online { node }),
+        (200, r#"{"online":false}"#) => Ok(ReportedStatus::Offline),
+        (200, body) => Err(format!("200 {body}")),
+        (status, _) => Err(status.to_string()),
     }
 }
 
