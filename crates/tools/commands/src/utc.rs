@@ -1,12 +1,11 @@
 //! Formats timestamps for display.
 
-use time::UtcDateTime;
+use jiff::Timestamp;
 
 /// Formats milliseconds since the Unix epoch as an RFC 3339 timestamp in UTC.
 pub(crate) fn utc(ms: u64) -> String {
-    let at = UtcDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).unwrap_or(UtcDateTime::MAX);
-    let (hour, minute, second, ms) = at.as_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", at.date())
+    let at = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX);
+    format!("{at:.3}")
 }
 
 #[cfg(test)]

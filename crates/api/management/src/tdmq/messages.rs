@@ -8,6 +8,7 @@ use super::{
 };
 use crate::integration::run;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use jiff::Timestamp;
 use rollcall_api_model as api;
 use rollcall_contracts::filter_matches;
 use rollcall_resources::integration::HistoryQuery;
@@ -17,7 +18,6 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use time::OffsetDateTime;
 
 /// The first topic level of a message that is addressed to a client.
 const POINT_TO_POINT_ROOT: &str = "management";
@@ -140,8 +140,8 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
 }
 
 fn utc_time(unix_ms: u64) -> Option<String> {
-    let time = OffsetDateTime::from_unix_timestamp(i64::try_from(unix_ms / 1000).ok()?).ok()?;
-    Some(format!("{} {:02}:{:02}:{:02}", time.date(), time.hour(), time.minute(), time.second()))
+    let time = Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()?;
+    Some(time.strftime("%F %T").to_string())
 }
 
 pub(super) async fn details(context: &Context<'_>, parameters: &Parameters) -> ActionResult {

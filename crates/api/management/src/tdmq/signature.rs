@@ -2,8 +2,8 @@
 
 use super::error::ApiError;
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
-use time::OffsetDateTime;
 
 const ALGORITHM: &str = "TC3-HMAC-SHA256";
 const SERVICE: &str = "mqtt";
@@ -62,13 +62,13 @@ impl<'r> SignedRequest<'r> {
 
     pub(super) fn verify(&self, secret_key: &str, headers: Headers<'_, 'r>, body: &[u8]) -> Result<(), ApiError> {
         let failure = |message| Err(ApiError::new("AuthFailure.SignatureFailure", message));
-        let time = i64::try_from(self.timestamp_s).ok().and_then(|at| OffsetDateTime::from_unix_timestamp(at).ok());
+        let time = i64::try_from(self.timestamp_s).ok().and_then(|at| Timestamp::from_second(at).ok());
         let host = headers("host").unwrap_or_default().trim();
 
         // The SDKs for Java and Node.js take the service from the endpoint's name. A request to another service of
         // Tencent Cloud is still rejected, so that it cannot be replayed here if a user has kept the same key.
         let is_other_service = self.service != SERVICE && host.to_ascii_lowercase().contains(TENCENT_DOMAIN);
-        if is_other_service || time.is_none_or(|time| time.date().to_string() != self.date) {
+        if is_other_service || time.is_none_or(|time| time.strftime("%F").to_string() != self.date) {
             return failure("the credential scope must be the UTC date of X-TC-Timestamp and the service mqtt");
         }
 

@@ -1,9 +1,9 @@
 //! The sentences and the link with which events and lists explain an alert.
 
+use jiff::{Timestamp, tz::Offset};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use rollcall_fleets::{Alert, AlertCondition, AlertDetails, AlertSubject, ClearReason, FleetCounts, GroupSubject};
 use rollcall_types::DisconnectReason;
-use time::UtcDateTime;
 
 /// The text is the same when the alert is raised and cleared, so that it can be the title of an incident.
 #[must_use]
@@ -139,10 +139,14 @@ fn percent_encoded(text: &str) -> PercentEncode<'_> {
 
 /// Adds the date unless the alert was raised on the same day.
 fn time_of_day(unix_ms: u64, alert: &Alert) -> String {
-    let utc = |ms: u64| UtcDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).unwrap_or(UtcDateTime::MAX);
+    let utc = |ms: u64| {
+        let at = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX);
+        Offset::UTC.to_datetime(at)
+    };
+
     let at = utc(unix_ms);
-    let time = format!("{:02}:{:02} UTC", at.hour(), at.minute());
-    if at.date() == utc(alert.id.raised_at_ms).date() { time } else { format!("{} {time}", at.date()) }
+    let is_same_day = at.date() == utc(alert.id.raised_at_ms).date();
+    at.strftime(if is_same_day { "%R UTC" } else { "%F %R UTC" }).to_string()
 }
 
 fn duration(seconds: u32) -> String {

@@ -1,14 +1,11 @@
 //! Formats the timestamps of CloudEvents, and parses the dates of HTTP.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use time::{Date, Month, UtcDateTime};
-
-const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+use jiff::{Timestamp, civil::DateTime};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(super) fn rfc3339(unix_ms: u64) -> String {
-    let at = UtcDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000).unwrap_or(UtcDateTime::MAX);
-    let (hour, minute, second, ms) = at.as_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", at.date())
+    let at = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX);
+    format!("{at:.3}")
 }
 
 pub(super) fn parse_http_date(text: &str) -> Option<SystemTime> {
@@ -17,11 +14,22 @@ pub(super) fn parse_http_date(text: &str) -> Option<SystemTime> {
 
 /// Accepts what `httpdate` rejects: an unpadded day, which Java writes, a wrong weekday and a leap second.
 fn parse_lenient_date(text: &str) -> Option<SystemTime> {
-    let parts: Vec<&str> = text.split([' ', ':']).collect();
-    let [_weekday, day, month, year, hour, minute, second, "GMT"] = parts[..] else { return None };
-    let month = Month::January.nth_next(u8::try_from(MONTHS.iter().position(|name| *name == month)?).ok()?);
-    let date = Date::from_calendar_date(year.parse().ok()?, month, day.parse().ok()?).ok()?;
-    let at = date.with_hms(hour.parse().ok()?, minute.parse().ok()?, 0).ok()?.assume_utc();
-    let second = second.parse::<u64>().ok().filter(|second| *second <= 60)?;
-    UNIX_EPOCH.checked_add(Duration::from_secs(u64::try_from(at.unix_timestamp()).ok()? + second))
+    let (_weekday, rest) = text.split_once(' ')?;
+    let at = DateTime::strptime("%d %b %Y %H:%M:%S GMT", rest).ok()?;
+    UNIX_EPOCH.checked_add(at.duration_since(jiff::civil::date(1970, 1, 1).into()).try_into().ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_date_may_have_an_unpadded_day_a_wrong_weekday_or_a_leap_second() {
+        for (text, exact) in [
+            ("Sun, 6 Nov 1994 08:49:37 GMT", "Sun, 06 Nov 1994 08:49:37 GMT"),
+            ("Mon, 31 Dec 9999 23:59:60 GMT", "Fri, 31 Dec 9999 23:59:59 GMT"),
+        ] {
+            assert_eq!(parse_http_date(text), Some(httpdate::parse_http_date(exact).unwrap()), "{text}");
+        }
+    }
 }

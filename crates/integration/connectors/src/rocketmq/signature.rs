@@ -1,8 +1,8 @@
 //! Signs requests with the scheme `MQv2-HMAC-SHA1`.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use jiff::Timestamp;
 use sha1::Sha1;
-use time::UtcDateTime;
 
 #[derive(Clone)]
 pub(super) struct Signer {
@@ -25,8 +25,5 @@ impl Signer {
 
 /// Returns the current time in UTC, such as `20260131T235959Z`.
 pub(super) fn date_time() -> String {
-    let now = UtcDateTime::now();
-    let (year, month, day) = now.to_calendar_date();
-    let (hour, minute, second) = now.as_hms();
-    format!("{year}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
+    Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string()
 }

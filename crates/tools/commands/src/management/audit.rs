@@ -3,10 +3,10 @@
 use super::{arguments::ManagementArguments, duration::parse_duration_ms, listing::Listing, table::cells};
 use crate::utc::utc;
 use clap::{Args, builder::NonEmptyStringValueParser};
+use jiff::Timestamp;
 use rollcall_api_model::{AuditPage, AuditRecord};
 use rollcall_terminal::{failure::Failure, output};
 use std::time::{SystemTime, UNIX_EPOCH};
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 const TIME_ERROR: &str =
     "expected an age such as 6h, a date such as 2026-03-01, or a time with a zone such as 2026-03-01T08:00:00Z";
@@ -58,9 +58,9 @@ fn parse_time(text: &str) -> Result<u64, &'static str> {
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         return u64::try_from(now_ms.saturating_sub(age_ms.into())).map_err(|_| TIME_ERROR);
     }
-    let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
+    let parse = |text: &str| text.parse::<Timestamp>().ok();
     let at = parse(text).or_else(|| parse(&format!("{text}T00:00:00Z"))).ok_or(TIME_ERROR)?;
-    u64::try_from(at.unix_timestamp_nanos() / 1_000_000).map_err(|_| "the time must not be before 1970")
+    u64::try_from(at.as_millisecond()).map_err(|_| "the time must not be before 1970")
 }
 
 pub fn list(arguments: &AuditArguments) -> Result<(), Failure> {

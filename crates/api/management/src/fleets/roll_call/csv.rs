@@ -1,9 +1,9 @@
 //! Writes a roll call as CSV that a spreadsheet opens without evaluating or changing the users' text.
 
+use jiff::Timestamp;
 use rollcall_api_model::{LabelCount, LastRejection, RollCall};
 use rollcall_import::sheet::{has_text_mark, is_converted_text};
 use std::collections::BTreeMap;
-use time::UtcDateTime;
 
 /// Without it, Excel does not read the file as UTF-8.
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -123,9 +123,8 @@ fn is_formatted_number(value: &str) -> bool {
 }
 
 fn utc(unix_ms: u64) -> String {
-    let at = UtcDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000).unwrap_or(UtcDateTime::MAX);
-    let (hour, minute, second) = at.as_hms();
-    format!("{}T{hour:02}:{minute:02}:{second:02}Z", at.date())
+    let at = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX);
+    format!("{at:.0}")
 }
 
 #[cfg(test)]
