@@ -1,14 +1,23 @@
 //! Parses and formats durations such as `500ms` and `10m`.
 
 use clap::builder::ValueParser;
+use jiff::{SpanRelativeTo, fmt::friendly::SpanParser};
 use std::ops::RangeInclusive;
 
 /// Each unit with its milliseconds, largest first.
 const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
 pub fn parse_ms(text: &str) -> Result<u64, &'static str> {
-    let in_unit = |(unit, size): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(size);
-    UNITS.into_iter().find_map(in_unit).ok_or("expected a whole number and a unit (ms, s, m, h or d), such as 30s")
+    const EXPECTED: &str = "expected a number and a unit (ms, s, m, h or d), such as 30s";
+
+    // The library would read a time of day, such as `10:30:00`, as a duration.
+    let span = SpanParser::new().parse_span(text).ok().filter(|_| !text.contains(':')).ok_or(EXPECTED)?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| EXPECTED)?;
+    if duration.subsec_nanos() % 1_000_000 != 0 {
+        return Err("expected whole milliseconds");
+    }
+
+    u64::try_from(duration.as_millis()).map_err(|_| EXPECTED)
 }
 
 pub fn parse_seconds(text: &str) -> Result<u64, &'static str> {
@@ -46,8 +55,10 @@ mod tests {
     #[test]
     fn a_duration_needs_a_unit_and_is_never_rounded() {
         assert_eq!(["5ms", "5s", "5m"].map(parse_ms), [Ok(5), Ok(5_000), Ok(300_000)]);
-        assert_eq!(parse_seconds("2000ms"), Ok(2));
-        for text in ["", "5", "s", "-1s", "1.5h", "1500ms", "18446744073709551615d"] {
+        assert_eq!(["2000ms", "1.5h", "1h30m", "7d"].map(parse_seconds), [Ok(2), Ok(5_400), Ok(5_400), Ok(604_800)]);
+        for text in
+            ["", "5", "s", "-1s", "1.5s", "1500ms", "1us", "10M", "1mo", "10:30:00", "1s ago", "18446744073709551615d"]
+        {
             assert!(parse_seconds(text).is_err(), "{text}");
         }
     }

@@ -23,7 +23,7 @@ mod tests {
         for text in ["0s", "90s", "10m", "36h", "7d"] {
             assert_eq!(format_seconds(parse_seconds(text).unwrap().into()), text);
         }
-        for text in ["", "10", "-1s", "1.5h", "99999d"] {
+        for text in ["", "10", "-1s", "1.5s", "99999d"] {
             assert!(parse_seconds(text).is_err(), "{text}");
         }
     }
