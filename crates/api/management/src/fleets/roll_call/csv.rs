@@ -1,12 +1,13 @@
 //! Writes a roll call as CSV that a spreadsheet opens without evaluating or changing the users' text.
 
+use csv::{Terminator, WriterBuilder};
 use jiff::Timestamp;
 use rollcall_api_model::{LabelCount, LastRejection, RollCall};
 use rollcall_import::sheet::{has_text_mark, is_converted_text};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, iter::once};
 
 /// Without it, Excel does not read the file as UTF-8.
-const BYTE_ORDER_MARK: char = '\u{feff}';
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// Spreadsheets show longer numbers in scientific notation.
 const EXACT_DIGITS_MAX: usize = 11;
 /// Devices may have different labels each, and every column adds to every row.
@@ -16,13 +17,11 @@ const COLUMNS: [&str; 7] =
 
 pub(super) fn of_missing(report: &RollCall) -> String {
     let labels = label_columns(report);
-    let mut file = String::from(BYTE_ORDER_MARK);
 
     let mut header = COLUMNS.map(str::to_owned).to_vec();
     header.extend(labels.iter().map(|name| text(&format!("property.{name}"))));
-    push_row(&mut file, &header);
 
-    for device in &report.missing {
+    let devices = report.missing.iter().map(|device| {
         let mut cells = vec![
             text(&device.client_id),
             text(device.username.as_deref().unwrap_or_default()),
@@ -32,30 +31,32 @@ pub(super) fn of_missing(report: &RollCall) -> String {
         ];
         cells.extend(rejection_cells(device.rejection.as_ref()));
         cells.extend(labels.iter().map(|name| device.labels.get(*name).map(|value| text(value)).unwrap_or_default()));
-        push_row(&mut file, &cells);
-    }
+        cells
+    });
 
-    for user in &report.missing_users {
+    let users = report.missing_users.iter().map(|user| {
         let mut cells =
             vec![String::new(), text(&user.username), "never_connected".to_owned(), String::new(), String::new()];
         cells.extend(rejection_cells(user.rejection.as_ref()));
         cells.resize(header.len(), String::new());
-        push_row(&mut file, &cells);
-    }
+        cells
+    });
 
-    file
+    write(&header, devices.chain(users))
 }
 
 pub(super) fn of_values(label: &str, rows: &[LabelCount]) -> String {
-    let mut file = String::from(BYTE_ORDER_MARK);
-    push_row(&mut file, &[text(label), "devices,online,offline,never_connected,online_percent_of_all".to_owned()]);
+    let mut header = vec![text(label)];
+    header.extend(["devices", "online", "offline", "never_connected", "online_percent_of_all"].map(str::to_owned));
 
-    for LabelCount { value, devices, online, offline, never_connected, online_percent_of_all } in rows {
-        let numbers = format!("{devices},{online},{offline},{never_connected},{online_percent_of_all}");
-        push_row(&mut file, &[text(value.as_deref().unwrap_or_default()), numbers]);
-    }
+    let rows = rows.iter().map(|row| {
+        let mut cells = vec![text(row.value.as_deref().unwrap_or_default())];
+        cells.extend([row.devices, row.online, row.offline, row.never_connected].map(|count| count.to_string()));
+        cells.push(row.online_percent_of_all.to_string());
+        cells
+    });
 
-    file
+    write(&header, rows)
 }
 
 /// Returns the most common labels, sorted by name.
@@ -76,9 +77,15 @@ fn rejection_cells(rejection: Option<&LastRejection>) -> [String; 2] {
     rejection.map(|rejection| [text(&rejection.reason), utc(rejection.at)]).unwrap_or_default()
 }
 
-fn push_row(file: &mut String, cells: &[String]) {
-    file.push_str(&cells.join(","));
-    file.push_str("\r\n");
+fn write(header: &[String], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let mut writer = WriterBuilder::new().terminator(Terminator::CRLF).from_writer(Vec::from(BYTE_ORDER_MARK));
+
+    // Writing to memory cannot fail, and all rows are as long as the header.
+    for row in once(header.to_vec()).chain(rows) {
+        let _ = writer.write_record(row);
+    }
+
+    String::from_utf8(writer.into_inner().unwrap_or_default()).unwrap_or_default()
 }
 
 /// Returns the cell for a user's text. An apostrophe marks what a spreadsheet would evaluate, round or convert.
@@ -91,10 +98,6 @@ fn text(value: &str) -> String {
             cell.push('\'');
         }
         cell.push_str(part);
-    }
-
-    if cell.contains([',', ';', '"', '\t', '\r', '\n']) {
-        return format!("\"{}\"", cell.replace('"', "\"\""));
     }
 
     cell
@@ -133,6 +136,11 @@ mod tests {
     use rollcall_api_model::{MissingDevice, MissingUser};
     use rollcall_import::sheet::{Sheet, SheetOptions};
 
+    fn written(value: &str) -> String {
+        let file = write(&[text(value)], std::iter::empty());
+        file.strip_prefix(BYTE_ORDER_MARK).unwrap().strip_suffix("\r\n").unwrap().to_owned()
+    }
+
     #[test]
     fn formulas_and_fragile_numbers_stay_text() {
         for value in ["=1+1", "+47", "-1", "@a", " =1", "007", "1.10", "12E45", "861234000000001"] {
@@ -142,8 +150,9 @@ mod tests {
             assert_eq!(text(value), value);
         }
 
-        assert_eq!(text("a,\"b\""), "\"a,\"\"b\"\"\"");
-        assert_eq!(text("a;=1\n@b"), "\"a;'=1\n'@b\"");
+        assert_eq!(written("a,\"b\""), "\"a,\"\"b\"\"\"");
+        assert_eq!(text("a;=1\t+b"), "a;'=1\t'+b");
+        assert_eq!(written("a;=1\n@b"), "\"a;'=1\n'@b\"");
     }
 
     #[test]
@@ -155,7 +164,7 @@ mod tests {
             assert_eq!(text(value), value);
         }
 
-        assert_eq!(text("1,50"), "\"'1,50\"");
+        assert_eq!(written("1,50"), "\"'1,50\"");
     }
 
     #[test]
