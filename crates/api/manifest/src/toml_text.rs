@@ -1,10 +1,12 @@
-//! Formats JSON values as TOML. Unlike the `toml` crate, it escapes every character that can control a terminal.
+//! Formats JSON values as TOML. The library escapes only ASCII, so this escapes the other characters that can control a
+//! terminal.
 
 use serde_json::Value;
+use toml_writer::{ToTomlKey as _, ToTomlValue as _, TomlKeyBuilder, TomlStringBuilder};
 
 pub(crate) fn key(name: &str) -> String {
-    let is_bare = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
-    if is_bare { name.to_owned() } else { format!("\"{}\"", escape(name)) }
+    let key = TomlKeyBuilder::new(name);
+    escape(&key.as_unquoted().unwrap_or_else(|| key.as_basic()).to_toml_key())
 }
 
 pub(crate) fn dotted_key(path: &[String]) -> String {
@@ -13,10 +15,12 @@ pub(crate) fn dotted_key(path: &[String]) -> String {
 
 pub(crate) fn inline(value: &Value) -> String {
     match value {
-        Value::String(text) if text.contains(['"', '\\']) && !text.contains(|c| c == '\'' || is_invisible(c)) => {
-            format!("'{text}'")
+        Value::String(text) => {
+            let string = TomlStringBuilder::new(text);
+            let plain =
+                string.as_basic_pretty().or_else(|| string.as_literal()).filter(|_| !text.contains(is_invisible));
+            escape(&plain.unwrap_or_else(|| string.as_basic()).to_toml_value())
         }
-        Value::String(text) => format!("\"{}\"", escape(text)),
         Value::Array(items) => format!("[{}]", items.iter().map(inline).collect::<Vec<_>>().join(", ")),
         Value::Object(fields) => {
             let present = fields.iter().filter(|(_, value)| !value.is_null());
@@ -29,27 +33,35 @@ pub(crate) fn inline(value: &Value) -> String {
 
 /// Like [`inline`], but keeps the lines of a text such as a statement or a certificate.
 pub(crate) fn block(value: &Value) -> String {
-    let is_literal = |text: &str| !text.contains("'''") && !text.contains(|c| c != '\n' && is_invisible(c));
-    match value.as_str() {
-        Some(text) if text.contains('\n') && is_literal(text) => format!("'''\n{text}'''"),
-        _ => inline(value),
+    let lines = value.as_str().filter(|text| text.contains('\n') && !text.contains(|c| c != '\n' && is_invisible(c)));
+    match lines.and_then(|text| TomlStringBuilder::new(text).as_ml_literal()) {
+        Some(literal) => literal.to_toml_value(),
+        None => inline(value),
     }
 }
 
+/// Escapes the invisible characters of a comment or a quoted string.
 pub(crate) fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => escaped.extend(['\\', c]),
-            '\n' => escaped.push_str("\\n"),
-            c if is_invisible(c) => escaped.push_str(&format!("\\u{:04X}", u32::from(c))),
-            c => escaped.push(c),
-        }
-    }
-
-    escaped
+    text.chars().map(|c| if is_invisible(c) { format!("\\u{:04X}", u32::from(c)) } else { c.to_string() }).collect()
 }
 
 fn is_invisible(c: char) -> bool {
     c.is_control() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_text_is_read_back_and_shows_no_invisible_character() {
+        for text in
+            ["", "a b", "a\"\\", "'\"", "a\nb'", "a\r\n\t", "'''\n", "\\\u{1b}\u{9b}", "\"\u{202e}", "\n\u{200b}"]
+        {
+            let line = format!("{} = {}", key(text), block(&Value::from(text)));
+
+            assert!(!line.contains(|c| c != '\n' && is_invisible(c)), "{line:?}");
+            assert_eq!(line.parse::<toml::Table>().unwrap()[text].as_str(), Some(text), "{line:?}");
+        }
+    }
 }
