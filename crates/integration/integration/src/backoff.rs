@@ -1,6 +1,6 @@
 //! The delays between attempts to use an external system.
 
-use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
+use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
 use std::time::Duration;
 
 const FIRST_DELAY: Duration = Duration::from_millis(100);
@@ -9,8 +9,8 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 const REQUESTED_DELAY_MAX: Duration = Duration::from_secs(3_600);
 
 pub(crate) struct Backoff {
-    last: Duration,
-    jitter: SmallRng,
+    seed: u64,
+    delays: ExponentialBackoff,
 }
 
 impl Default for Backoff {
@@ -21,19 +21,19 @@ impl Default for Backoff {
 
 impl Backoff {
     pub(crate) fn seeded(seed: u64) -> Self {
-        Backoff { last: Duration::ZERO, jitter: SmallRng::seed_from_u64(seed) }
+        // The jitter adds up to the delay itself.
+        let delays = ExponentialBuilder::new().with_min_delay(FIRST_DELAY / 2).with_max_delay(DELAY_MAX / 2);
+        Backoff { seed, delays: delays.without_max_times().with_jitter().with_jitter_seed(seed).build() }
     }
 
     pub(crate) fn reset(&mut self) {
-        self.last = Duration::ZERO;
+        *self = Backoff::seeded(self.seed.wrapping_add(1));
     }
 
     /// Doubles the delay. It is randomized, so that the connections of all inbox groups do not retry together.
     pub(crate) fn next(&mut self, requested: Option<Duration>) -> Duration {
-        self.last = (2 * self.last).clamp(FIRST_DELAY, DELAY_MAX);
-        self.last
-            .mul_f64(self.jitter.random_range(0.5..=1.0))
-            .max(requested.unwrap_or_default().min(REQUESTED_DELAY_MAX))
+        let delay = self.delays.next().unwrap_or(DELAY_MAX);
+        delay.max(requested.unwrap_or_default().min(REQUESTED_DELAY_MAX))
     }
 }
 
