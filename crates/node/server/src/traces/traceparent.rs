@@ -1,5 +1,5 @@
 //! Parses and formats the `traceparent` header (W3C Trace Context, section 3.2): `version-trace-parent-flags` in
-//! hexadecimal.
+//! hexadecimal. OpenTelemetry's propagator accepts truncated fields, and allocates for each request.
 
 use opentelemetry::trace::{SpanContext, SpanId, TraceFlags, TraceId, TraceState};
 
