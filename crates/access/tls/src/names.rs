@@ -1,5 +1,6 @@
 //! Compares distinguished names as RFC 5280, 7.1 does: regardless of string type, case and insignificant spaces.
 
+use encoding_rs::UTF_16BE;
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use x509_parser::{
@@ -48,7 +49,9 @@ pub(crate) fn attribute_text<'a>(attribute: &AttributeTypeAndValue<'a>) -> Optio
     match attribute.attr_value().tag() {
         // CAs use this type for Latin-1.
         Tag::TeletexString => Some(bytes.iter().copied().map(char::from).collect()),
-        Tag::BmpString => encoding_rs::UTF_16BE.decode_without_bom_handling_and_without_replacement(bytes),
+        Tag::BmpString => {
+            Some(UTF_16BE.decode_without_bom_handling_and_without_replacement(bytes)?.into_owned().into())
+        }
         Tag::UniversalString => {
             let (units, []) = bytes.as_chunks::<4>() else { return None };
 

@@ -90,7 +90,7 @@ pub(crate) async fn read(tcp: &mut TcpStream) -> Result<ProxyHeader, HeaderError
 }
 
 fn v1(line: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
-    let v1::Header { header, addresses } = line.try_into().map_err(|_| HeaderError::Malformed)?;
+    let v1::Header { header, addresses } = v1::Header::try_from(line).map_err(|_| HeaderError::Malformed)?;
 
     // The library accepts a sign before a port, and other line endings.
     if header.len() != line.len() || !header.ends_with("\r\n") || header.contains('+') {
