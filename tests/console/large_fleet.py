@@ -57,7 +57,7 @@ def trucks(nodes: list[Node]) -> Iterator[None]:
     call = nodes[0].call
     for path, body in RESOURCES.items():
         awaited(f"{path} is saved", lambda path=path, body=body: call("PUT", path, body))
-    held = [*connect_command(nodes, OFFLINE + 1, ONLINE), "--hold-s=3600"]
+    held = [*connect_command(nodes, OFFLINE + 1, ONLINE), "--hold=3600s"]
     with subprocess.Popen(held, stdout=subprocess.DEVNULL) as process:
         try:
             awaited("the trucks are online", lambda: call("GET", "fleets/trucks/counts")["online"] == ONLINE, READY_S)

@@ -118,7 +118,7 @@ def explains_a_lost_cookie_of_the_gateway(drill: Drill) -> None:
 def rejects_a_stranger_and_a_foreign_callback(drill: Drill) -> None:
     drill.attempt("carol")
     drill.browser.shows("main", "no rule")
-    drill.expect_as_admin("refusals", 0, "carol@example.com")
+    drill.expect_as_admin("rejections", 0, "carol@example.com")
     drill.browser.open(f"{drill.url}?code=a&state=b")
     drill.browser.shows("main", "not started in this tab")
 

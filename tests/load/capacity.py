@@ -48,7 +48,7 @@ class Sample:
 def commands(cluster: Cluster, load: str, run: str, seconds: int, depth: int) -> Iterator[str]:
     """Yields one command per node. Messages go to subscribers on the next node."""
     mqtt, http = cluster.addresses("mqtt"), cluster.addresses("http", "http://")
-    timed = f"--duration-s {seconds} --warm-up-ms {1000 * WARM_UP_S}"
+    timed = f"--duration {seconds}s --warm-up {1000 * WARM_UP_S}ms"
     for index, address in enumerate(mqtt):
         login, prefix = f"--target {address} --username {USER}", f"{load}-{run}-{index}-"
         publish = (
@@ -102,7 +102,7 @@ def measure_size(size: Size, options: argparse.Namespace) -> dict[str, list[Samp
         # The first login on each node and port hashes the password.
         mqtt, http = cluster.flags("--target", "mqtt"), cluster.flags("--url", "http", "http://")
         cluster.bench(f"connect {mqtt} --username {USER} --count {size.nodes} --persistent")
-        cluster.bench(f"status {http} --connections {size.nodes} --rate {10 * size.nodes} --duration-s 1")
+        cluster.bench(f"status {http} --connections {size.nodes} --rate {10 * size.nodes} --duration 1s")
         for load, results in samples.items():
             for run in range(options.rounds):
                 cluster.settle()

@@ -53,7 +53,7 @@ def measure(program: Path, options: argparse.Namespace) -> list[float]:
             report = cluster.bench(
                 f"publish --target {publisher} --subscribe-target {subscriber} --username {USER} --qos {load.qos} "
                 f"--payload-bytes {load.payload_bytes} --rate {rate(load, options)} "
-                f"--duration-s {options.seconds} --warm-up-ms 0"
+                f"--duration {options.seconds}s --warm-up 0s"
             )
             seconds = used_seconds(cluster) - before - idle_cores * (time.monotonic() - started)
 

@@ -44,23 +44,23 @@ def phases(cluster: Cluster, seconds: int) -> dict[str, list[str]]:
     devices, long = 100 * seconds, 4 * seconds
     # With a user per device, password hashing would dominate the counts.
     fleet = (
-        f"fleet {http} {admin} --shared-user --devices {devices} --duration-s {long} "
-        "--interval-ms 1000 --churn-s 3 --ca-file cert.pem"
+        f"fleet {http} {admin} --shared-user --devices {devices} --duration {long}s "
+        "--interval 1000ms --churn 3s --ca-file cert.pem"
     )
     clients = f"{mqtt} --username {USER} --count {devices}"
     # A third of the ids are online, a third offline, and a third unknown.
-    status = f"status {cluster.flags('--url', 'http', 'http://')} --ids {3 * devices} --warm-up-ms 0 --duration-s"
-    online = f"connect {clients} --id-start {devices + 1} --subscribe devices/{{id}}/# --hold-s {long}"
-    queries = f"{status} {long} --rate 500"
-    local = f"publish --username {USER} --clients 24 --duration-s {seconds} --warm-up-ms 0 --target {first}"
+    status = f"status {cluster.flags('--url', 'http', 'http://')} --ids {3 * devices} --warm-up 0s --duration"
+    online = f"connect {clients} --id-start {devices + 1} --subscribe devices/{{id}}/# --hold {long}s"
+    queries = f"{status} {long}s --rate 500"
+    local = f"publish --username {USER} --clients 24 --duration {seconds}s --warm-up 0s --target {first}"
     remote = f"{local} --subscribe-target {second} --payload-bytes 300"
     steps = ("subscribe", "queue", "resume", "delete")
     return {
         **{f"offline sessions: {step}": [f"sessions {step} {clients} --messages 20"] for step in steps},
         "persistent fleet": [f"{fleet} {mqtt}", queries],
         "clean fleet with TLS and MQTT 5": [f"{fleet} {mqtts} --clean-session --mqtt-version 5", queries],
-        "status": [online, f"{status} {long} --connections 96"],
-        "status in batches": [f"{status} {seconds} --batch 20 --rate 200"],
+        "status": [online, f"{status} {long}s --connections 96"],
+        "status in batches": [f"{status} {seconds}s --batch 20 --rate 200"],
         "QoS 0": [local],
         "QoS 1": [f"{local} --qos 1"],
         "fan-out": [f"{local} --shape fan-out --subscriber-mqtt-version 5"],

@@ -2,7 +2,7 @@
 # shellcheck shell=sh
 set -eu
 cd "$FOLDER"
-set -- --wait "$WAIT_SECONDS"
+set -- --retry-for "${WAIT_SECONDS}s"
 [ "$PRUNE" != true ] || set -- "$@" "--prune${PRUNE_SECTIONS:+=$PRUNE_SECTIONS}"
 [ "$DISCARD_RECORDS" != true ] || set -- "$@" --discard-records
 [ ! -f passwords.csv ] || set -- "$@" --passwords passwords.csv

@@ -38,15 +38,15 @@ awaited() {
 # may be in progress.
 published() {
     report=$(rollcall bench publish --target "$1:1883" --subscribe-target "$2:1883" --clients 1 --qos 1 --rate 20 \
-        --duration-s 1 --warm-up-ms 0 --topic-prefix "$3" --username "$ROLLCALL_USER" --json 2>&1) &&
+        --duration 1s --warm-up 0s --topic-prefix "$3" --username "$ROLLCALL_USER" --json 2>&1) &&
         echo "$report" | grep -q '"missing": 0,' && echo "$report" | grep -q '"unacknowledged": 0,'
 }
 round=$(date +%s)
 number=0
 for host in $HOSTS; do
     client=chart-check-$round-$number
-    rollcall bench connect --target "$host:1883" --count 1 --id-prefix "$client" --id-digits 1 --hold-s 120 \
-        --username "$ROLLCALL_USER" --timeout-ms 20000 >/dev/null &
+    rollcall bench connect --target "$host:1883" --count 1 --id-prefix "$client" --id-digits 1 --hold 120s \
+        --username "$ROLLCALL_USER" --timeout 20s >/dev/null &
     connected=$!
     for asked in $HOSTS; do awaited "$asked" "${client}1" true; done
     kill "$connected" || fail "a client could not stay connected to $host"

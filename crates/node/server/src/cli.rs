@@ -134,7 +134,6 @@ pub(crate) enum Command {
     ///
     /// Shows what any node rejected: wrong passwords, expired tokens, untrusted certificates, malformed or oversized
     /// packets, and denied publishes, subscriptions and wills. Repeated rejections of one device share a line.
-    #[command(alias = "refusals")]
     Rejections(RefusalsArguments),
     /// Sign in with single sign-on.
     ///
@@ -324,7 +323,7 @@ pub(crate) struct InspectArguments {
     #[arg(value_name = "DATA_DIR")]
     pub(crate) data_dir: PathBuf,
     /// Only transitions of this client.
-    #[arg(long = "client-id", alias = "client", value_name = "ID")]
+    #[arg(long = "client-id", value_name = "ID")]
     pub(crate) client: Option<String>,
 }
 

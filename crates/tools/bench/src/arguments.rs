@@ -12,6 +12,12 @@ pub struct BenchArguments {
     pub(crate) command: BenchCommand,
 }
 
+/// Zero needs no unit.
+fn parse_keep_alive(text: &str) -> Result<u16, &'static str> {
+    let seconds = if text == "0" { 0 } else { duration::parse_seconds(text)? };
+    u16::try_from(seconds).map_err(|_| "must be from 0s to 65535s")
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub(crate) fn parse(line: &str) -> BenchCommand {
@@ -277,7 +283,7 @@ pub(crate) struct BenchStormArguments {
     #[arg(value_parser = duration::seconds::<u32>(1..=3_600))]
     pub(crate) within_s: u32,
     /// Do not reconnect; measure the time until `--status-url` reports every dropped client offline.
-    #[arg(long = "stay-offline", alias = "stay-away", requires = "status_url")]
+    #[arg(long = "stay-offline", requires = "status_url")]
     pub(crate) stay_away: bool,
     /// URLs for status queries during the storm, distributed over the connections. The clients are queried in turn,
     /// with their own user.
@@ -382,8 +388,7 @@ pub(crate) struct DeviceArguments {
     #[arg(long)]
     pub(crate) persistent: bool,
     /// Keep-alive; clients send pings to stay connected. 0 disables it.
-    #[arg(long = "keep-alive", value_name = "DURATION", default_value = "1m")]
-    #[arg(value_parser = duration::seconds::<u16>(0..=u64::from(u16::MAX)))]
+    #[arg(long = "keep-alive", value_name = "DURATION", default_value = "1m", value_parser = parse_keep_alive)]
     pub(crate) keep_alive: u16,
     /// MQTT user name.
     #[arg(long, value_name = "NAME")]

@@ -71,7 +71,7 @@ impl Problem {
         StatusCode::FORBIDDEN,
         "not_authorized",
         "listing all clients or streaming their events requires role viewer, or a policy that allows sub on \
-         $events/#; to stream the events of one client, pass client_id (`rollcall watch --client`)",
+         $events/#; to stream the events of one client, pass client_id (`rollcall watch --client-id`)",
     );
     pub const FORBIDDEN_KEEP_ALIVE: Problem = Problem::new(
         StatusCode::FORBIDDEN,

@@ -44,7 +44,7 @@ const ISOLATED: Problem = Problem::new(
     StatusCode::FORBIDDEN,
     "not_authorized",
     "under auth.isolate_clients, reading about other clients requires role viewer; to stream the events of your own \
-     client, pass client_id (`rollcall watch --client`)",
+     client, pass client_id (`rollcall watch --client-id`)",
 );
 
 /// Checks that the user may read data about all clients. Policies are evaluated with `client_id`.

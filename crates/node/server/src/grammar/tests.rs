@@ -1,4 +1,4 @@
-//! Parses the command lines of the current manual and of an earlier one, without running them.
+//! Parses the command lines of the manual, without running them.
 
 use super::{LIST_ONLY, help::GROUPS, normalize};
 use crate::cli::Cli;
@@ -127,21 +127,6 @@ fn every_command_line_of_the_manual_parses() {
 }
 
 #[test]
-fn every_command_line_of_the_earlier_manual_parses() {
-    assert!(assert_pages_parse(&["tests/earlier-manual/lines.md"]) > 150);
-}
-
-#[test]
-fn every_command_and_flag_of_the_earlier_reference_parses() {
-    let mut root = Cli::command();
-    for line in include_str!("../../tests/earlier-manual/flags.txt").lines().filter(|line| !line.starts_with('#')) {
-        // Clap checks each flag and value before it reaches `--help`, but conflicts only afterwards.
-        let error = parse(&mut root, &shell_words(&format!("rollcall {line} --help"))).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{line}\n{error}");
-    }
-}
-
-#[test]
 fn a_wrong_command_in_a_page_is_found() {
     let mut root = Cli::command();
     for page in [
@@ -162,35 +147,34 @@ fn another_spelling_gives_the_same_arguments() {
     for (one, other) in [
         ("clients --online", "clients list --online"),
         ("clients --prefix show", "clients list --prefix show"),
-        ("sinks --json", "sinks status --json"),
+        ("sinks --json", "sinks list --json"),
         ("users", "users list"),
         ("fleets --json list", "fleets list --json"),
         ("alerts --muted --fleet=a --rule list list", "alerts list --muted --fleet a --rule list"),
         ("users --user remove show a", "users show a --user remove"),
         ("clients --prefix list", "clients list --prefix list"),
-        ("sinks delete x", "sinks remove x"),
-        ("users get delete", "users show delete"),
-        ("alerts rules list --json", "alerts rules --json"),
-        ("alerts mutes list", "alerts mutes"),
-        ("alerts mutes remove m", "alerts unmute m"),
-        ("subscriptions show a", "subscriptions list a"),
         ("nodes show n1", "nodes --node n1"),
         ("nodes --resources", "nodes list --resources"),
-        ("refusals list", "rejections list list"),
-        ("resources put sinks a b", "resources set sinks a b"),
-        ("status a --timeout-ms 2000", "status a --timeout 2s"),
-        ("pub a b --timeout-s=120 --expiry-s 60", "pub a b --timeout 2m --expiry 1m"),
-        ("sub a --timeout-s 60", "sub a --timeout 1m"),
-        ("join a --timeout-s 5m", "join a --timeout 300s"),
-        ("trace --topic a --seconds 600", "trace --topic a --duration 10m"),
-        ("apply a --wait 300", "apply a --retry-for 5m"),
-        ("call --wait 300 a", "call 300 a --wait"),
-        ("bench storm --within-s 1 --timeout-ms 2", "bench storm --within 1s --timeout 2ms"),
-        ("bench fleet --keep-alive 120 --churn-s 60", "bench fleet --keep-alive 2m --churn 1m"),
+        ("bench connect --keep-alive 0", "bench connect --keep-alive 0s"),
     ] {
         assert_eq!(parsed(one), parsed(other));
     }
-    assert!(parsed("pub -- a --timeout-s=1").contains("--timeout-s=1"));
+}
+
+#[test]
+fn a_removed_spelling_is_a_usage_error() {
+    let mut root = Cli::command();
+    for (line, expected) in [
+        ("users add a", "unrecognized subcommand 'add'"),
+        ("sinks delete a", "unrecognized subcommand 'delete'"),
+        ("alerts rules list", "unexpected argument 'list'"),
+        ("status a --timeout-ms 50", "a similar argument exists: '--timeout'"),
+        ("watch --client a", "a similar argument exists: '--client-id'"),
+        ("bench fleet --keep-alive 120", "invalid value '120'"),
+    ] {
+        let error = parse(&mut root, &shell_words(&format!("rollcall {line}"))).unwrap_err();
+        assert!(error.exit_code() == 2 && error.to_string().contains(expected), "{line}\n{error}");
+    }
 }
 
 #[test]

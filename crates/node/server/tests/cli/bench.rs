@@ -21,10 +21,10 @@ fn bench_status_measures_any_url_and_reports_json() {
         "secret0",
         "--connections",
         "2",
-        "--duration-s",
-        "1",
-        "--warm-up-ms",
-        "0",
+        "--duration",
+        "1s",
+        "--warm-up",
+        "0s",
         "--id-prefix",
         "on",
         "--ids",
@@ -40,10 +40,10 @@ fn bench_status_measures_any_url_and_reports_json() {
     assert!(report["latency"]["p99_us"].as_f64().unwrap() > 0.0);
     assert!(report["server_cpu_us_per_answer"].as_f64().unwrap() > 0.0, "{report}");
 
-    let unauthorized = run(&["bench", "status", "--url", &url, "--no-auth", "--duration-s", "1", "--warm-up-ms", "0"]);
+    let unauthorized = run(&["bench", "status", "--url", &url, "--no-auth", "--duration", "1s", "--warm-up", "0s"]);
     assert!(complaint(&unauthorized).contains("no response had status 200"), "{unauthorized:?}");
 
-    let refused = run(&["bench", "status", "--url", "ftp://127.0.0.1:1", "--duration-s", "1"]);
+    let refused = run(&["bench", "status", "--url", "ftp://127.0.0.1:1", "--duration", "1s"]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(complaint(&refused).contains("only http and https are supported"), "{refused:?}");
 }

@@ -85,7 +85,7 @@ fn commands_trust_a_private_ca_from_the_flag_or_the_environment() {
         "bench connect --count 1 --target mqtts://ADDRESS",
         "bench publish --clients 1 --target mqtts://ADDRESS",
         "bench sessions delete --count 1 --target mqtts://ADDRESS",
-        "bench status --connections 1 --rate 2 --duration-s 1 --warm-up-ms 0 --url https://ADDRESS",
+        "bench status --connections 1 --rate 2 --duration 1s --warm-up 0s --url https://ADDRESS",
         "bench fleet --shared-user --target mqtts://ADDRESS --status-url https://ADDRESS --admin-url https://ADDRESS",
     ] {
         server.assert_untrusted(&mut server.command(line));

@@ -77,7 +77,7 @@ pub struct KickArguments {
     #[arg(value_name = "ID")]
     pub(crate) id: String,
     /// Also remove the client's session, including its queued messages.
-    #[arg(long = "remove-session", alias = "delete-session")]
+    #[arg(long = "remove-session")]
     pub(crate) delete_session: bool,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
@@ -95,7 +95,6 @@ pub enum SessionsCommand {
     ///
     /// A removal in bulk first prints the number of sessions and their queued messages. It never removes the session of
     /// a client that is connected, and can be repeated after an interruption.
-    #[command(alias = "delete")]
     Remove(Box<SessionRemoveArguments>),
 }
 
@@ -298,12 +297,6 @@ pub enum UsersCommand {
     Set(Change<UserSetArguments>),
     /// End a user's previous password now; its connections are closed.
     EndOverlap(NamedArguments),
-    /// Add a user.
-    #[command(hide = true)]
-    Add(UserAddArguments),
-    /// Lower a user's role; the password is unchanged.
-    #[command(hide = true)]
-    Role(Change<UserRoleArguments>),
     /// Remove a user; its connections are closed on all nodes.
     ///
     /// Its devices stay in their fleets and can raise alerts. To remove a whole device, use `rollcall devices decommission`.
@@ -356,32 +349,6 @@ pub struct UserSetArguments {
     /// Keep the current password valid for this long, such as 7d.
     #[arg(long, value_name = "DURATION", value_parser = super::duration::parse_seconds)]
     pub(crate) overlap: Option<u32>,
-    #[command(flatten)]
-    pub(crate) api: ManagementArguments,
-}
-
-#[derive(Args, Debug)]
-pub struct UserAddArguments {
-    /// The user's name.
-    #[arg(value_name = "NAME")]
-    pub(crate) name: String,
-    /// The user's role.
-    #[arg(long, value_enum, value_name = "ROLE", default_value = "client")]
-    pub(crate) role: UserRole,
-    #[command(flatten)]
-    pub(crate) new: NewPasswordArguments,
-    #[command(flatten)]
-    pub(crate) api: ManagementArguments,
-}
-
-#[derive(Args, Debug)]
-pub struct UserRoleArguments {
-    /// The user's name.
-    #[arg(value_name = "NAME")]
-    pub(crate) name: String,
-    /// The new role.
-    #[arg(value_enum, value_name = "ROLE")]
-    pub(crate) role: UserRole,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }
@@ -442,7 +409,6 @@ pub enum PoliciesCommand {
     /// policy goes before the file's next stored policy, or else at the end, but before `default_policy`.
     Set(PolicySetArguments),
     /// Change a policy's position; the first matching policy decides.
-    #[command(alias = "place")]
     Move(PolicyPlaceArguments),
     /// Remove a policy.
     Remove(PolicyRemoveArguments),
@@ -456,7 +422,7 @@ pub struct PolicySetArguments {
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     /// Put the file's policies together at this position, from 0.
-    #[arg(long = "position", alias = "place", value_name = "POSITION")]
+    #[arg(long = "position", value_name = "POSITION")]
     pub(crate) place: Option<u32>,
     /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
@@ -523,7 +489,7 @@ pub struct PolicyExplainArguments {
     #[arg(long, value_name = "NAME")]
     pub(crate) username: Option<String>,
     /// Source address of the request.
-    #[arg(long = "address", alias = "ip", value_name = "ADDRESS")]
+    #[arg(long = "address", value_name = "ADDRESS")]
     pub(crate) ip: Option<IpAddr>,
     /// QoS of the request.
     #[arg(long, value_name = "QOS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]

@@ -27,9 +27,6 @@ pub enum BlockRulesCommand {
     Show(RuleArguments),
     /// Create or replace a rule that blocks client ids, users or addresses; matching clients are disconnected.
     Set(Change<SetArguments>),
-    /// Create a block rule, and fail if it exists.
-    #[command(hide = true)]
-    Add(Change<SetArguments>),
     /// Remove a block rule.
     Remove(Change<RuleArguments>),
 }
@@ -81,8 +78,7 @@ pub fn run(command: &BlockRulesCommand) -> Result<(), Failure> {
             let rule: Received<BlockRule> = Api::new(api)?.read(&path(name))?;
             if api.json { output::json(rule.json) } else { output::print(table(&HEADER, [&rule.body], row)) }
         }
-        BlockRulesCommand::Set(arguments) => put(arguments, &[], "stored"),
-        BlockRulesCommand::Add(arguments) => put(arguments, &[("If-None-Match", "*")], "added"),
+        BlockRulesCommand::Set(arguments) => set(arguments),
         BlockRulesCommand::Remove(Change { of, dry_run: true }) => dry_run_delete(&of.api, &path(&of.name)),
         BlockRulesCommand::Remove(Change { of: RuleArguments { name, api }, .. }) => {
             Api::new(api)?.delete(&path(name))?;
@@ -100,11 +96,7 @@ fn path(name: &str) -> String {
     format!("block-rules/{}", encode_segment(name))
 }
 
-fn put(
-    Change { of: arguments, dry_run }: &Change<SetArguments>,
-    headers: &[(&str, &str)],
-    result: &str,
-) -> Result<(), Failure> {
+fn set(Change { of: arguments, dry_run }: &Change<SetArguments>) -> Result<(), Failure> {
     let RuleArguments { name, api } = &arguments.rule;
     let (kind, include) = match (&arguments.client_id, &arguments.username) {
         (Some(_), _) => (BlockKind::ClientId, &arguments.client_id),
@@ -122,20 +114,13 @@ fn put(
         remark: arguments.remark.clone().unwrap_or_default()
     });
 
-    let explain = |failure: Failure| match failure.messages() {
-        [why] if why.starts_with("412") => {
-            Failure::new(format!("412: block rule {} already exists; remove it first", printable(name)))
-        }
-        _ => failure,
-    };
-
     if *dry_run {
-        return dry_run_put(api, &path(name), headers, &body.to_string()).map_err(explain);
+        return dry_run_put(api, &path(name), &[], &body.to_string());
     }
 
-    let rule = Api::new(api)?.send(Method::Put, &path(name), headers, &body.to_string()).map_err(explain)?;
+    let rule = Api::new(api)?.send(Method::Put, &path(name), &[], &body.to_string())?;
     match api.json {
         true => output::json(String::from_utf8_lossy(&rule)),
-        false => output::line(format_args!("block rule {} is {result}", printable(name))),
+        false => output::line(format_args!("block rule {} is stored", printable(name))),
     }
 }

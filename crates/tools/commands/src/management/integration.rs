@@ -27,7 +27,6 @@ use std::path::PathBuf;
 #[derive(Subcommand, Debug)]
 pub enum SinksCommand {
     /// List the sinks with their state, lag and counters.
-    #[command(alias = "status")]
     List(StatusArguments),
     #[command(flatten)]
     Resource(KindCommand),
@@ -42,7 +41,6 @@ pub enum SinksCommand {
     /// Send all dead letters of a sink again.
     RetryDeadLetters(SinkArguments),
     /// Remove all dead letters of a sink.
-    #[command(alias = "delete-dead-letters")]
     RemoveDeadLetters(SinkArguments),
     /// Export the current status of clients and the open alerts to a sink again.
     Resync(ResyncArguments),
@@ -56,7 +54,6 @@ pub enum SinksCommand {
 #[derive(Subcommand, Debug)]
 pub enum SourcesCommand {
     /// List the sources with their state and counters.
-    #[command(alias = "status")]
     List(StatusArguments),
     #[command(flatten)]
     Resource(KindCommand),
@@ -67,14 +64,12 @@ pub enum SourcesCommand {
     /// Publish all dead letters of a source, with its current settings.
     RetryDeadLetters(SourceArguments),
     /// Remove all dead letters of a source.
-    #[command(alias = "delete-dead-letters")]
     RemoveDeadLetters(SourceArguments),
 }
 
 #[derive(Subcommand, Debug)]
 pub enum RulesCommand {
     /// List the rules, with how many messages each has matched, filtered out and failed on.
-    #[command(alias = "status")]
     List(StatusArguments),
     #[command(flatten)]
     Resource(KindCommand),
@@ -190,7 +185,7 @@ pub struct RuleTestArguments {
     #[arg(long, default_value_t = 1)]
     qos: u8,
     /// The user of the sample's publisher.
-    #[arg(long = "username", alias = "client-username", value_name = "NAME")]
+    #[arg(long = "username", value_name = "NAME")]
     client_username: Option<String>,
     /// The sample's publisher.
     #[arg(long, value_name = "ID")]

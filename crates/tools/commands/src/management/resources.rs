@@ -28,13 +28,10 @@ pub enum ResourcesCommand {
     /// List the resources of one kind.
     List(OfKind<ListArguments>),
     /// Print a resource as JSON, in the format that `set` accepts. Secrets are omitted.
-    #[command(alias = "get")]
     Show(OfKind<ResourceArguments>),
     /// Create or replace a resource from a JSON file.
-    #[command(alias = "put")]
     Set(OfKind<Change<SetArguments>>),
     /// Remove a resource.
-    #[command(alias = "delete")]
     Remove(OfKind<Change<ResourceArguments>>),
 }
 

@@ -77,7 +77,6 @@ pub enum SubscriptionsCommand {
     /// List shared subscription groups with their members and unacknowledged messages.
     Groups(PrefixArguments),
     /// Subscribe a connected client or an offline persistent session, within the client's own permissions.
-    #[command(alias = "add")]
     Set(SetArguments),
     /// Remove a subscription of a client.
     Remove(FilterArguments),

@@ -28,7 +28,6 @@ pub enum TokensCommand {
     /// Create an API token and print it. It cannot be shown again.
     Create(CreateArguments),
     /// Remove an API token, which revokes it and the tokens that were created with it.
-    #[command(alias = "revoke")]
     Remove(TokenArguments),
 }
 

@@ -3,8 +3,8 @@
 use super::{
     Api, Method,
     arguments::{
-        Change, NamedArguments, NewPasswordArguments, UserAddArguments, UserListArguments, UserPasswordArguments,
-        UserRole, UserRoleArguments, UserSetArguments, UsersCommand,
+        Change, NamedArguments, NewPasswordArguments, UserListArguments, UserPasswordArguments,
+        UserRole, UserSetArguments, UsersCommand,
     },
     findings::{dry_run_delete, dry_run_put},
     listing::parameters,
@@ -37,8 +37,6 @@ pub fn run(command: &UsersCommand) -> Result<(), Failure> {
         UsersCommand::Show(arguments) => show(arguments),
         UsersCommand::Set(arguments) => set(arguments),
         UsersCommand::EndOverlap(arguments) => end_overlap(arguments),
-        UsersCommand::Add(arguments) => add(arguments),
-        UsersCommand::Role(arguments) => change_role(arguments),
         UsersCommand::Remove(Change { of, dry_run: true }) => dry_run_delete(&of.api, &path(&of.name)),
         UsersCommand::Remove(change) => remove(&change.of),
         UsersCommand::Password(arguments) => change_password(arguments),
@@ -233,45 +231,6 @@ fn is_redirected(input: &File) -> bool {
 fn read_only_line(input: impl Read) -> Result<String, String> {
     let line = SecretFile::read(input)?.secret()?;
     if line.contains(['\r', '\n']) { Err("it has more than one line".to_owned()) } else { Ok(line) }
-}
-
-fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
-    let name = &arguments.name;
-    let role = arguments.role.to_model();
-    let password = password(&arguments.new)?;
-    let body = json!(GivenUser { role: Some(role), password: Some(password.clone()), ..GivenUser::default() });
-
-    // `If-None-Match` prevents overwriting an existing user's password.
-    let sent = Api::new(&arguments.api)?.send(Method::Put, &path(name), &[("If-None-Match", "*")], &body.to_string());
-    sent.map_err(|failure| match failure.messages() {
-        [why] if why.starts_with("412") => {
-            Failure::new(format!("412: {} already exists; change it with `rollcall users set`", printable(name)))
-        }
-        _ => failure,
-    })?;
-    warn_about_password(name, &password);
-
-    let added = json!({ "username": name, "role": role });
-    output::print_result(arguments.api.json, &added, format_args!("{} is added with role {role}", printable(name)))
-}
-
-fn change_role(Change { of: arguments, dry_run }: &Change<UserRoleArguments>) -> Result<(), Failure> {
-    let name = &arguments.name;
-    let role = arguments.role.to_model();
-    let api = Api::new(&arguments.api)?;
-    let path = path(name);
-
-    // Fail if the user does not exist: creating one would require a password.
-    api.get(&path)?;
-
-    let body = json!(GivenUser { role: Some(role), ..GivenUser::default() });
-    if *dry_run {
-        return dry_run_put(&arguments.api, &path, &[], &body.to_string());
-    }
-
-    api.send(Method::Put, &path, &[("If-Match", "*")], &body.to_string())?;
-    let changed = json!({ "username": name, "role": role });
-    output::print_result(arguments.api.json, &changed, format_args!("{} has role {role}", printable(name)))
 }
 
 fn remove(arguments: &NamedArguments) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use clap::Args;
 #[derive(Args, Debug)]
 pub struct WatchArguments {
     /// Only this client.
-    #[arg(long = "client-id", alias = "client", value_name = "ID")]
+    #[arg(long = "client-id", value_name = "ID")]
     pub(crate) client: Option<String>,
     /// Only clients whose id has this prefix.
     #[arg(long, value_name = "PREFIX", conflicts_with = "client")]

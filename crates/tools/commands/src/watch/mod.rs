@@ -304,7 +304,7 @@ mod tests {
         let answers =
             vec![problem(503, "busy"), problem(410, "position_gone"), stream(&event("T1", "a")), problem(401, "x")];
         let (url, asked) = node(answers);
-        let (lines, failure) = watch(&["--client", "a b", "--from", "T0", "--json", "--url", &url]);
+        let (lines, failure) = watch(&["--client-id", "a b", "--from", "T0", "--json", "--url", &url]);
         assert_eq!(lines.len(), 2);
         assert!(lines[0].contains(r#""event":"gap""#) && lines[1].contains(r#""id":"T1""#), "{lines:?}");
         assert_eq!(failure.messages(), ["401: because"]);

@@ -96,7 +96,7 @@ fn labels_need_no_keys_and_keys_come_with_a_warning() {
     };
 
     let connects = |id| log_in(&cluster, 0, &user_connect(Version::V5, id)).is_ok();
-    assert!(run(&["add", "online"]).contains("warning: 1 client id is now reserved"));
+    assert!(run(&["set", "online"]).contains("warning: 1 client id is now reserved"));
     assert!(import("client_id\nkeyed", &["--dry-run"]).contains("--keyless"));
     assert!(import("client_id\nkeyed", &[]).contains("warning: 1 client id is now reserved"));
     assert!(!import("client_id,property.site\nkeyed,a\nplain,b", &["--keyless"]).contains("warning"));

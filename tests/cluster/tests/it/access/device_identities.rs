@@ -81,7 +81,7 @@ fn assert_rejected(cluster: &Cluster, connect: &Connect, cause: &str) {
     assert_eq!(refused, Some(Refused::Code(BAD_CREDENTIALS)), "{cause}");
 
     deadline::until(cause, WITHIN, || {
-        let listed = run(cluster, &["refusals"]);
+        let listed = run(cluster, &["rejections"]);
         assert!(!listed.contains("sig="), "{listed}");
         let is_listed = listed.lines().any(|line| line.contains(cause) && line.contains(&connect.client_id()));
         if is_listed { Ok(()) } else { Err(listed) }
@@ -139,7 +139,7 @@ fn an_identity_reserves_its_client_id(cluster: &Cluster) {
     for node in &cluster.nodes {
         assert_eq!(Connection::connect(node.addresses.mqtt, &other_user).err(), Some(Refused::Code(NOT_AUTHORIZED)));
     }
-    assert!(run(cluster, &["refusals"]).contains("has a device identity"));
+    assert!(run(cluster, &["rejections"]).contains("has a device identity"));
 
     let authorization = http::basic(USER.0, USER.1);
     let target = "/topics/trams?client_id=tram";

@@ -95,7 +95,7 @@ fn a_fleet_with_a_typo(cluster: &Cluster) {
     let ways = [
         Way::Command("apply FILE", format!("[fleets.f]\nclient_ids = {}", fleet["client_ids"])),
         Way::Command("fleets set f --client-id car-* --client-id never-* --client-id cra-*", String::new()),
-        Way::Command("resources put fleets f FILE", fleet.to_string()),
+        Way::Command("resources set fleets f FILE", fleet.to_string()),
         Way::Api("PUT", "fleets/f", fleet),
     ];
     assert_same(cluster, || (), &ways, &[r#"matches \"cra-*\";"#]);
@@ -130,7 +130,7 @@ fn a_deleted_user(cluster: &Cluster) {
 fn a_deleted_sink(cluster: &Cluster) {
     let ways = [
         Way::Api("DELETE", "sinks/s", Value::Null),
-        Way::Command("resources delete sinks s", String::new()),
+        Way::Command("resources remove sinks s", String::new()),
         Way::Command("apply FILE --prune=sinks --discard-records", "[sinks]".to_owned()),
     ];
 
@@ -157,7 +157,7 @@ fn a_demoted_user(cluster: &Cluster) {
         0,
     );
 
-    let demote = [Way::Command("users role reader client", String::new())];
+    let demote = [Way::Command("users set reader --role client", String::new())];
     assert_same(cluster, || (), &demote, &["suspended: 1", "role_lowered"]);
 }
 
@@ -178,7 +178,7 @@ fn a_change_gets_the_same_findings_on_every_path() {
     a_fleet_with_a_typo(cluster);
     subscribed(cluster, 0, &persistent(Version::V5, "car-2"), "cmd", 1).disconnect().unwrap();
 
-    let block = [Way::Command("block-rules add b --client-id car-*", String::new())];
+    let block = [Way::Command("block-rules set b --client-id car-*", String::new())];
     assert_same(cluster, || (), &block, &["disconnected: 1", "cannot connect again: 1"]);
     assert_same(cluster, || (), &[Way::Api("DELETE", "block-rules/b", Value::Null)], &["block_lifted"]);
 

@@ -94,8 +94,8 @@ fn denied_subscriptions_deliver_nothing_and_resume_when_the_policy_is_undone() {
         if alarms.contains("messages_lost") && alarms.contains("subscription_suspended") { Ok(()) } else { Err(alarms) }
     });
 
-    await_dry_run(&cluster, &["place", "slip", "9"], "subscriptions resumed: 4");
-    policies(&cluster, &["place", "slip", "9"]);
+    await_dry_run(&cluster, &["move", "slip", "9"], "subscriptions resumed: 4");
+    policies(&cluster, &["move", "slip", "9"]);
     DEVICES.iter().for_each(|(id, _)| await_suspended(&cluster, id, &[]));
     assert_eq!(findings("car-clean"), json!([]));
     publish(&cluster, 2, "cmd", 1, 2..4);

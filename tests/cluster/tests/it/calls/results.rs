@@ -131,7 +131,7 @@ fn callers_that_disconnect_free_their_slots(cluster: &Cluster) {
 }
 
 fn the_command_has_an_exit_code_for_each_result(cluster: &Cluster) {
-    let run = || outcome(cli(cluster, (1, USER), &["call", "cli", "cmd/cli/:id", "--timeout-ms", "60000"]).output());
+    let run = || outcome(cli(cluster, (1, USER), &["call", "cli", "cmd/cli/:id", "--timeout", "60s"]).output());
     assert_eq!(run().0, Some(3));
 
     for code in [0, 4, 5] {

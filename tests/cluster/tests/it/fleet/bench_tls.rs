@@ -23,9 +23,9 @@ fn benchmarks_exchange_messages_over_tls() {
     let (user, password) = USER;
     let urls = format!("--status-url https://{https} --admin-url http://{}", cluster.nodes[0].addresses.admin);
     for line in [
-        format!("publish --username {user} --clients 1 --qos 1 --rate 20 --duration-s 1 --warm-up-ms 0"),
+        format!("publish --username {user} --clients 1 --qos 1 --rate 20 --duration 1s --warm-up 0s"),
         format!("sessions subscribe --username {user} --count 2"),
-        format!("fleet --shared-user --user {user} --devices 2 --interval-ms 100 --duration-s 1 {urls}"),
+        format!("fleet --shared-user --user {user} --devices 2 --interval 100ms --duration 1s {urls}"),
     ] {
         let mut command = Command::new(binary::rollcall());
         command.args(format!("bench {line} --target mqtts://{mqtts} --ca-file").split(' ')).arg(&certificate);

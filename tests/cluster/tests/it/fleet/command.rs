@@ -25,12 +25,12 @@ fn stored(cluster: &Cluster) -> Vec<Value> {
 #[test]
 fn bench_fleet_detects_lost_messages_and_deletes_only_its_own_data() {
     let cluster = default_cluster(1);
-    manage(&cluster, &["users", "add", "bench-fleet-other", "--new-password", "another password"]);
+    manage(&cluster, &["users", "set", "bench-fleet-other", "--new-password", "another password"]);
     let mut other = cluster.connect_as(0, &user_connect(Version::V311, "bench-fleet-other").persistent(false));
     other.publish_acknowledged("bench-fleet/other", b"kept", true).unwrap();
     let before = stored(&cluster);
 
-    let small = "--devices 21 --interval-ms 300 --duration-s 1";
+    let small = "--devices 21 --interval 300ms --duration 1s";
     let own_users = Bench::start(&cluster, ADMIN, &format!("{small} --processes 2 --mqtt-version 5"));
     let shared_user = Bench::start(&cluster, USER, &format!("{small} --shared-user"));
     for bench in [own_users, shared_user] {
@@ -58,7 +58,7 @@ fn a_fleet_that_exceeds_the_capacity_of_a_node_leaves_no_data() {
     cluster.start_all();
 
     let before = stored(&cluster);
-    let failed = Bench::start(&cluster, USER, "--devices 400 --shared-user --offline-percent 0 --timeout-s 1").finish();
+    let failed = Bench::start(&cluster, USER, "--devices 400 --shared-user --offline-percent 0 --timeout 1s").finish();
     assert!(failed.report["not_connected"]["count"].as_u64() > Some(0));
     assert!(!failed.stderr.contains("--clean-up"), "{}", failed.stderr);
 
@@ -70,13 +70,13 @@ fn a_fleet_that_exceeds_the_capacity_of_a_node_leaves_no_data() {
 
 fn deleted_sessions_fail_the_verdict(cluster: &Cluster) {
     let mut bench =
-        Bench::start(cluster, ADMIN, "--devices 2 --offline-percent 50 --interval-ms 50 --timeout-s 5 --keep");
+        Bench::start(cluster, ADMIN, "--devices 2 --offline-percent 50 --interval 50ms --timeout 5s --keep");
     let first_line = bench.wait_for("starting");
     let run = first_line.split(' ').nth(2).unwrap().trim_end_matches(':');
 
     bench.wait_for(CONNECTED);
-    manage(cluster, &["sessions", "delete", &format!("bench-fleet-{run}-backend")]);
-    manage(cluster, &["sessions", "delete", &format!("bench-fleet-{run}-0")]);
+    manage(cluster, &["sessions", "remove", &format!("bench-fleet-{run}-backend")]);
+    manage(cluster, &["sessions", "remove", &format!("bench-fleet-{run}-0")]);
 
     // A device sends a number only after the previous one was acknowledged.
     let mut observer = cluster.connect(0, "observer");

@@ -35,8 +35,8 @@ fn after_a_node_is_killed_every_status_is_right_and_every_acknowledged_message_a
     let connect_rate = scale("CONNECT_RATE").unwrap_or(400);
     let timeout_s = 90 + devices / 200;
     let flags = format!(
-        "--devices {devices} --interval-ms {interval_ms} --connect-rate {connect_rate} --keep-alive 120 \
-         --duration-s {timeout_s} --timeout-s {timeout_s} --keep"
+        "--devices {devices} --interval {interval_ms}ms --connect-rate {connect_rate} --keep-alive 120s \
+         --duration {timeout_s}s --timeout {timeout_s}s --keep"
     );
 
     let mut bench = Bench::start(&cluster, ADMIN, &flags);

@@ -69,14 +69,14 @@ fn under_churn_and_messages_memory_disk_and_open_files_level_off() {
     }
 
     let minutes = scale("SOAK_MINUTES");
-    let flags = minutes.map_or("--devices 20 --duration-s 2 --churn-s 1 --interval-ms 500".to_owned(), |minutes| {
+    let flags = minutes.map_or("--devices 20 --duration 2s --churn 1s --interval 500ms".to_owned(), |minutes| {
         let devices = 1_000;
         let seconds = minutes * 60;
         let churn_s = devices * seconds / RECONNECTS;
         let interval_ms = devices * seconds * 1_000 / MESSAGES;
         format!(
-            "--devices {devices} --connect-rate 50 --duration-s {seconds} --churn-s {churn_s} \
-             --interval-ms {interval_ms} --payload-bytes {PAYLOAD_BYTES} --offline-percent 1"
+            "--devices {devices} --connect-rate 50 --duration {seconds}s --churn {churn_s}s \
+             --interval {interval_ms}ms --payload-bytes {PAYLOAD_BYTES} --offline-percent 1"
         )
     });
 

@@ -222,7 +222,7 @@ fn one_command_imports_a_mosquitto_setup_and_both_brokers_behave_alike() {
     let from = format!("mqtt://{old}");
     let password = path("password");
     let copy =
-        ["retained", "--from", &from, "--from-user", "backend", "--from-password-file", &password, "--idle-s", "1"];
+        ["retained", "--from", &from, "--from-user", "backend", "--from-password-file", &password, "--idle", "1s"];
     assert_eq!(import(&cluster, &copy)["totals"], json!({"retained": {"created": 1}}));
     assert_eq!(import(&cluster, &copy)["totals"], json!({"retained": {"kept": 1}}));
     let mut reader = connect(new, "device0");

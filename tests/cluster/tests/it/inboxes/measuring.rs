@@ -22,6 +22,6 @@ fn the_load_generator_makes_fills_resumes_and_deletes_persistent_sessions() {
 
     bench(1, "connect --persistent --count 1 --id-prefix kept", 0, "1 of 1 connected");
     assert!(has_session("kept0000001"));
-    bench(2, "publish --persistent --qos 2 --clients 2 --rate 100 --duration-s 1", 0, "persistent");
+    bench(2, "publish --persistent --qos 2 --clients 2 --rate 100 --duration 1s", 0, "persistent");
     assert!(!has_session("bench-s0"), "it leaves nothing behind");
 }

@@ -19,7 +19,7 @@ fn lengthen_one_log(cluster: &Cluster) {
 
 #[track_caller]
 fn order(cluster: &Cluster, verb: &[&str]) {
-    let (code, text) = outcome(cli(cluster, (2, OPERATOR), verb).args(["--timeout-s", "90"]).output());
+    let (code, text) = outcome(cli(cluster, (2, OPERATOR), verb).args(["--timeout", "90s"]).output());
     assert_eq!(code, Some(0), "{verb:?}: {text}");
 }
 

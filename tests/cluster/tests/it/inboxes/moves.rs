@@ -13,7 +13,7 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[track_caller]
 fn run(cluster: &Cluster, command: &[&str]) {
-    let (code, text) = outcome(cli(cluster, (2, OPERATOR), command).args(["--timeout-s", "60"]).output());
+    let (code, text) = outcome(cli(cluster, (2, OPERATOR), command).args(["--timeout", "60s"]).output());
     assert_eq!(code, Some(0), "{command:?}: {text}");
 }
 

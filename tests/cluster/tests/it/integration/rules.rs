@@ -135,10 +135,10 @@ pub(super) fn rejected_records_become_dead_letters_that_can_be_retried_or_delete
     assert_audited(cluster, "action=retry_dead_letters&object=picky");
     await_sink(cluster, "picky", WITHIN, |status| status["dead"] == 1 && status["delivered"] == 3);
     assert!(run("dead-letters").1.contains("picky-2"));
-    assert_eq!(run("delete-dead-letters").0, Some(0));
+    assert_eq!(run("remove-dead-letters").0, Some(0));
     await_sink(cluster, "picky", WITHIN, |status| status["accepted"] == 4 && status["dropped"]["deleted"] == 1);
     assert!(get(cluster, 1, "audit?limit=1").to_string().contains("delete_dead_letters"));
-    assert!(run("status").1.contains("connected"));
+    assert!(run("list").1.contains("connected"));
 }
 
 pub(super) fn invalid_settings_are_rejected_and_secrets_are_not_returned(cluster: &Cluster) {

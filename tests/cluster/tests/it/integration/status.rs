@@ -131,7 +131,7 @@ fn dead_letters_and_a_disabled_rule_leave_no_outdated_status() {
     let mut early = devices(&cluster, "early");
     await_sink(&cluster, "status", WITHIN, |status| status["dead"] == 10);
     consumer.target.respond_with(|_| Some(200));
-    run(&cluster, 0, &["sinks", "delete-dead-letters", "status"]);
+    run(&cluster, 0, &["sinks", "remove-dead-letters", "status"]);
     consumer.await_equal(&cluster, 10);
 
     let sql = format!("{STATUS_SQL} WHERE clientid <> 'format-probe'");

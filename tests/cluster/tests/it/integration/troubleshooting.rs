@@ -101,6 +101,6 @@ fn rule_counters_are_summed_over_the_nodes(cluster: &Cluster) {
     ]);
     assert_eq!(get(cluster, 1, "rule-counters"), json!({"rules": rules, "unanswered": []}));
 
-    let (_, printed) = outcome(cli(cluster, (0, OPERATOR), &["rules", "status", "hot", "--json"]).output());
+    let (_, printed) = outcome(cli(cluster, (0, OPERATOR), &["rules", "list", "hot", "--json"]).output());
     assert_eq!(serde_json::from_str::<Value>(&printed).unwrap(), rules[0]);
 }

@@ -202,7 +202,7 @@ impl<'a> Operator<'a> {
     fn run_command(&self, arguments: &[&str]) {
         until(&format!("rollcall {arguments:?} succeeds"), STEP_TIMEOUT, || {
             let mut command = cli(self.cluster, (self.members[0], OPERATOR), arguments);
-            let (code, text) = outcome(command.args(["--timeout-s", &STEP_TIMEOUT.as_secs().to_string()]).output());
+            let (code, text) = outcome(command.args(["--timeout", &format!("{}s", STEP_TIMEOUT.as_secs())]).output());
             if code == Some(0) { Ok(()) } else { Err(text) }
         });
     }

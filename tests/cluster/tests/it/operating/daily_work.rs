@@ -102,10 +102,10 @@ fn messages_arrive_unchanged(cluster: &Cluster) {
     run(r#"pub temp {"c":40}"#);
     assert_eq!(subscriber.finish(), "temp  {\"c\":40}\n");
     assert!(run("pub temp x --qos 0").contains("no acknowledgement"));
-    assert_fails(command(cluster, 0, "sub silent --count 1 --timeout-s 3"), "0 of 1");
+    assert_fails(command(cluster, 0, "sub silent --count 1 --timeout 3s"), "0 of 1");
 
     run("pub kept/a \u{1b}[2J --retain");
-    assert_eq!(run("sub kept/# --count 1 --timeout-s 20 --protocol 3.1.1"), "kept/a  \\u{1b}[2J\n");
+    assert_eq!(run("sub kept/# --count 1 --timeout 20s --protocol 3.1.1"), "kept/a  \\u{1b}[2J\n");
     await_output(cluster, 1, "retained list kept/+", "kept/a");
     assert_eq!(json_lines(&run("retained show kept/a --json"))[0]["payload"], "\u{1b}[2J");
     run("retained remove kept/a");
@@ -114,12 +114,12 @@ fn messages_arrive_unchanged(cluster: &Cluster) {
 
 fn subscriptions_are_managed(cluster: &Cluster) {
     let _client = cluster.connect(0, "worker");
-    stdout(command(cluster, 1, "subscriptions add worker $share/crew/jobs"));
+    stdout(command(cluster, 1, "subscriptions set worker $share/crew/jobs"));
     await_output(cluster, 2, "subscriptions list worker", "$share/crew/jobs");
     await_output(cluster, 2, "subscriptions list", "worker");
     await_output(cluster, 2, "subscriptions groups --prefix crew", "worker");
 
-    stdout(command(cluster, 1, "subscriptions add worker news/+"));
+    stdout(command(cluster, 1, "subscriptions set worker news/+"));
     await_output(cluster, 2, "topics --prefix news", "news/+");
     stdout(command(cluster, 1, "subscriptions remove worker news/+"));
     assert_eq!(json_lines(&stdout(command(cluster, 2, "subscriptions list worker --json"))).len(), 1);
@@ -160,7 +160,7 @@ fn nouns_share_their_verbs(cluster: &Cluster) {
 fn five_broken_devices_are_diagnosed(cluster: &Cluster) {
     let deny = json!({"effect": "deny", "actions": ["pub"], "resources": ["forbidden/#", "sensro/#"]});
     assert_eq!(call(cluster, (0, ADMIN), "PUT", "policies/no-typos", &deny).status, 201);
-    stdout(command(cluster, 0, "policies place no-typos 0"));
+    stdout(command(cluster, 0, "policies move no-typos 0"));
     await_output(cluster, 0, "policies explain pub sensro/1 --client-id typo --username user0", "no-typos");
     let device = |line: &str| {
         let mut command = command(cluster, 0, line);
@@ -201,7 +201,7 @@ fn five_broken_devices_are_diagnosed(cluster: &Cluster) {
     }
 
     await_output(cluster, 1, "sessions show sleepy", "order-2");
-    let refusals = json_lines(&stdout(command(cluster, 1, "refusals --client-id typo --json")));
+    let refusals = json_lines(&stdout(command(cluster, 1, "rejections --client-id typo --json")));
     assert_eq!((&refusals[0]["topic"], &refusals[0]["rule"]), (&json!("sensro/1"), &json!("no-typos")));
 }
 
@@ -245,7 +245,7 @@ fn a_node_that_is_down_is_named_as_missing(cluster: &mut Cluster) {
 }
 
 fn a_trace_covers_all_nodes(cluster: &Cluster) {
-    let trace = Running::start(command(cluster, 0, "trace --topic traced/# --seconds 120 --json"));
+    let trace = Running::start(command(cluster, 0, "trace --topic traced/# --duration 120s --json"));
     let subscriber = Running::start(command(cluster, 2, "sub traced/# --count 1"));
     stdout(command(cluster, 1, "pub traced/1 hello"));
     subscriber.finish();
@@ -259,13 +259,13 @@ fn a_trace_covers_all_nodes(cluster: &Cluster) {
         if [("n2", "in"), ("n3", "out")].into_iter().all(has) { Ok(()) } else { Err(text) }
     });
 
-    assert_eq!(stdout(command(cluster, 1, "trace --client-id silent --seconds 1")), "");
+    assert_eq!(stdout(command(cluster, 1, "trace --client-id silent --duration 1s")), "");
 }
 
 fn block_rules_and_tokens_take_effect(cluster: &Cluster) {
     let run = |line: &str| stdout(command(cluster, 0, line));
-    run("block-rules add stolen --client-id stolen-* --expires-in 1h");
-    assert_fails(command(cluster, 0, "block-rules add stolen --client-id other"), "already exists");
+    run("block-rules set stolen --client-id mistyped");
+    run("block-rules set stolen --client-id stolen-* --expires-in 1h");
     assert!(run("block-rules list").contains("stolen-*"));
     assert_fails(command(cluster, 0, "pub a x --client-id stolen-1"), "rejected");
     run("block-rules remove stolen");
@@ -279,7 +279,7 @@ fn block_rules_and_tokens_take_effect(cluster: &Cluster) {
     await_output(cluster, 0, &format!("status sleepy --token {token}"), "offline");
     await_output(cluster, 0, &format!("topics --token {token}"), "filter");
 
-    let mut watch = command(cluster, 0, &format!("watch --client sleepy --json --token {token}"));
+    let mut watch = command(cluster, 0, &format!("watch --client-id sleepy --json --token {token}"));
     let events = NamedTempFile::new().unwrap();
     let _watch = Process(watch.stdout(events.reopen().unwrap()).spawn().unwrap());
     deadline::until("the stream starts", SOON, || match fs::read_to_string(&events).unwrap() {
@@ -287,7 +287,7 @@ fn block_rules_and_tokens_take_effect(cluster: &Cluster) {
         text => Err(text),
     });
 
-    run(&format!("tokens revoke {id}"));
+    run(&format!("tokens remove {id}"));
     assert_fails(command(cluster, 0, &format!("status sleepy --token {token}")), "401");
     assert!(run("audit").contains("stolen"));
     assert_eq!(json_lines(&run("audit --limit 2 --json")).len(), 2);

@@ -23,7 +23,7 @@ fn inspect_lists_connects_and_disconnects_from_the_disk_of_a_stopped_node() {
 
     cluster.nodes[0].kill();
     drop(online);
-    let all = inspect(&cluster, &["--client", "device"]);
+    let all = inspect(&cluster, &["--client-id", "device"]);
     let text = String::from_utf8_lossy(&all.stdout);
     let transitions: Vec<&str> = text.lines().filter(|line| line.contains("client_id")).collect();
     assert_eq!(transitions.len(), 2, "{text}");
@@ -31,6 +31,6 @@ fn inspect_lists_connects_and_disconnects_from_the_disk_of_a_stopped_node() {
     {
         assert!(line.contains(transition) && line.contains(&format!("\"epoch\":{epoch},")), "{line}");
     }
-    let other = inspect(&cluster, &["--client", "other"]);
+    let other = inspect(&cluster, &["--client-id", "other"]);
     assert!(String::from_utf8_lossy(&other.stdout).contains("\"transition\":\"connected\""));
 }

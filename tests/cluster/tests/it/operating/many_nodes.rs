@@ -60,7 +60,7 @@ fn a_large_cluster_loses_four_nodes_one_after_another_and_recovers() {
         let offline = killed.elapsed();
         assert_all_serve(&cluster, &mut devices);
 
-        let leave = ["leave", &name, "--wait", "--timeout-s", "90"];
+        let leave = ["leave", &name, "--wait", "--timeout", "90s"];
         let (code, text) = outcome(cli(&cluster, (survivors[0], OPERATOR), &leave).output());
         assert_eq!(code, Some(0), "{text}");
 

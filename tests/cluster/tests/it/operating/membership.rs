@@ -68,10 +68,10 @@ fn two_nodes_join_and_receive_replicas_during_client_churn() {
 #[test]
 fn an_operator_waits_until_a_node_has_joined_and_until_it_has_left() {
     let mut cluster = cluster();
-    let (code, text) = outcome(cli(&cluster, (1, OPERATOR), &["join", "n4", "--timeout-s", "1"]).output());
+    let (code, text) = outcome(cli(&cluster, (1, OPERATOR), &["join", "n4", "--timeout", "1s"]).output());
     assert!(code == Some(1) && text.contains("n4 is not a member yet: start it"), "{code:?} {text}");
 
-    let verb = cli(&cluster, (1, OPERATOR), &["join", "n4", "--timeout-s", "90"])
+    let verb = cli(&cluster, (1, OPERATOR), &["join", "n4", "--timeout", "90s"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -84,7 +84,7 @@ fn an_operator_waits_until_a_node_has_joined_and_until_it_has_left() {
     cluster.wait_node_ready(fourth);
     assert!(replicas_at(&cluster, fourth).unwrap() >= 4);
 
-    let (code, text) = outcome(cli(&cluster, (1, OPERATOR), &["leave", "n4", "--wait", "--timeout-s", "90"]).output());
+    let (code, text) = outcome(cli(&cluster, (1, OPERATOR), &["leave", "n4", "--wait", "--timeout", "90s"]).output());
     assert!(code == Some(0) && text.contains("n4 has left the cluster"), "{code:?} {text}");
     assert_audited(&cluster, "action=leave");
     assert!(cluster.nodes[fourth].ended(MOVED_WITHIN).success());

@@ -23,7 +23,7 @@ fn a_stop_logs_no_error_and_commands_report_a_missing_quorum() {
         (Some(0), text) if text.contains("no quorum: cannot reach n") && text.contains("may be out of date") => Ok(()),
         (_, text) => Err(text),
     });
-    let (code, text) = run(&["join", &cluster.nodes[survivor].name, "--timeout-s", "1"]);
+    let (code, text) = run(&["join", &cluster.nodes[survivor].name, "--timeout", "1s"]);
     assert!(code == Some(1) && text.contains("no quorum"), "{text}");
     let file = cluster.data_dir(survivor).with_file_name("backup");
     let (code, text) = run(&["backup", "--output", file.to_str().unwrap()]);

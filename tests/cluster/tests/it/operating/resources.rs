@@ -43,15 +43,15 @@ fn resources_reach_every_node_survive_restart_and_restore_and_need_format_7() {
 
     let mut cluster = Cluster::beside_others();
     assert_cli(&cluster, &["resources", "kinds"], 0, "enhancement-rules");
-    assert_cli(&cluster, &["resources", "delete", "users", "user0"], 1, "unknown kind \"users\"; use one of: ");
+    assert_cli(&cluster, &["resources", "remove", "users", "user0"], 1, "unknown kind \"users\"; use one of: ");
 
     for name in ["b", "gone"] {
-        assert_cli(&cluster, &["resources", "put", KIND, name, file], 0, "is stored");
+        assert_cli(&cluster, &["resources", "set", KIND, name, file], 0, "is stored");
     }
 
-    assert_cli(&cluster, &["resources", "get", KIND, "b"], 0, "\"enabled\": true");
+    assert_cli(&cluster, &["resources", "show", KIND, "b"], 0, "\"enabled\": true");
     assert_cli(&cluster, &["resources", "list", KIND], 0, "gone");
-    assert_cli(&cluster, &["resources", "delete", KIND, "gone", "--json"], 0, "\"deleted\":true");
+    assert_cli(&cluster, &["resources", "remove", KIND, "gone", "--json"], 0, "\"deleted\":true");
 
     let created = call(&cluster, (1, ADMIN), "PUT", &format!("{KIND}/a"), &rule);
     assert_eq!(created.status, 201, "{}", created.text());

@@ -88,8 +88,8 @@ fn sessions_are_seen_and_changed_while_their_last_node_is_dead() {
 
     assert_eq!([(); 2].map(|()| ask(&cluster, "DELETE", "clients/a/subscriptions/sport").status), [204, 404]);
     assert_eq!(filters_of(&cluster, "a"), json!(["news"]));
-    rollcall(&cluster, 2, &["kick", "b", "--delete-session"]);
-    rollcall(&cluster, 2, &["sessions", "delete", "c"]);
+    rollcall(&cluster, 2, &["kick", "b", "--remove-session"]);
+    rollcall(&cluster, 2, &["sessions", "remove", "c"]);
     assert_eq!(["GET", "DELETE"].map(|method| ask(&cluster, method, "sessions/c").status), [404; 2]);
     let table = rollcall(&cluster, 2, &["sessions", "list"]);
     let rows: Vec<Vec<_>> = table.lines().skip(1).map(|row| row.split_whitespace().take(5).collect()).collect();

@@ -1,6 +1,6 @@
 //! The operator's verbs, each of them doing what it says on real nodes, for people and as JSON.
 
-use crate::common::{ALL, call, cli};
+use crate::common::{ALL, call, cli, outcome};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, deadline};
 use rollcall_test_cluster::{
@@ -83,7 +83,7 @@ fn clients_are_listed_by_what_is_wanted_of_them_and_kicked(cluster: &Cluster) {
     assert_eq!(operator.says(&["kick", "verb/1"]), "verb/1: disconnected\n");
     assert!(operator.refuses(&["kick", "verb/1"]).contains("404"), "it is gone");
     let kicked = json!({"client_id": "verb/2", "kicked": true, "session_deleted": true});
-    assert_eq!(operator.json(&["kick", "verb/2", "--delete-session"]), kicked);
+    assert_eq!(operator.json(&["kick", "verb/2", "--remove-session"]), kicked);
     assert_eq!(operator.says(&["kick", steering]), "verb/\\u{1b}[2J\\u{9b}2J: disconnected\n");
     for client in &mut clients {
         assert_eq!(client.to_the_end(SOON).unwrap().len(), 1);
@@ -108,30 +108,39 @@ fn a_device_that_does_not_come_in_is_found_from_any_node(cluster: &Cluster) {
 
     let operator = Operator { cluster, place: 2, account: OPERATOR };
     deadline::until("it is told", SOON, || {
-        let told = operator.says(&["refusals", "lost/1", "--json"]);
+        let told = operator.says(&["rejections", "lost/1", "--json"]);
         let told: Value = serde_json::from_str(&told).unwrap_or_default();
         let wanted = (json!("user name or password wrong"), json!("n1"), json!(2), json!("lost/1"));
         let is = (told["why"].clone(), told["node"].clone(), told["times"].clone(), told["client_id"].clone());
         if is == wanted { Ok(()) } else { Err(told.to_string()) }
     });
-    assert_eq!(operator.says(&["refusals", "lost/2"]).lines().count(), 1, "nothing but the head");
+    assert_eq!(operator.says(&["rejections", "lost/2"]).lines().count(), 1, "nothing but the head");
 }
 
 fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
     let admin = Operator { cluster, place: 2, account: ADMIN };
     let operator = Operator { cluster, place: 0, account: OPERATOR };
-    assert_eq!(admin.says(&["users", "add", "clerk", "--role", "viewer"]), "clerk is added with role viewer\n");
-    assert!(admin.refuses(&["users", "add", "clerk"]).contains("412"), "it keeps what it has");
+    assert_eq!(admin.says(&["users", "set", "clerk", "--role", "viewer"]), "clerk is added with role viewer\n");
 
     let clerk = Operator { account: ("clerk", "the ninth secret"), ..operator };
     assert!(clerk.refuses(&["drain", "n1"]).contains("403"));
-    assert!(admin.refuses(&["users", "role", "clerk", "operator"]).contains("a higher role needs a password"));
+
+    let set_role = |name, role| {
+        let mut command = cli(cluster, (admin.place, ADMIN), &["users", "set", name, "--role", role]);
+        outcome(command.env_remove("ROLLCALL_NEW_PASSWORD").output())
+    };
+    let (code, text) = set_role("clerk", "operator");
+    assert!(code == Some(1) && text.contains("a higher role needs a password"), "{text}");
+
     admin.says(&["users", "set", "clerk", "--role", "admin"]);
-    assert_eq!(admin.json(&["users", "role", "clerk", "operator"]), json!({"username": "clerk", "role": "operator"}));
+    let (code, text) = set_role("clerk", "operator");
+    assert_eq!((code, text.as_str()), (Some(0), "clerk has role operator; the password is unchanged\n"));
 
     let listed = clerk.says(&["users", "list"]);
     assert!(listed.lines().any(|line| line.starts_with("clerk") && line.ends_with("operator")), "{listed}");
-    assert!(admin.refuses(&["users", "role", "nobody-there", "viewer"]).contains("404"));
+
+    let (code, text) = set_role("nobody-there", "viewer");
+    assert!(code == Some(1) && text.contains("no password given"), "{text}");
 
     admin.says(&["users", "password", "clerk", "--new-password", "another one"]);
     assert!(clerk.refuses(&["nodes"]).contains("401"), "the old password is none any more");
@@ -139,7 +148,7 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
     let clerk = Operator { account: ("clerk", "another one"), ..operator };
     assert_eq!(clerk.json(&["nodes"])["nodes"].as_array().unwrap().len(), 3);
     assert_eq!(admin.json(&["users", "remove", "clerk"]), json!({"username": "clerk", "removed": true}));
-    assert!(operator.refuses(&["users", "add", "other"]).contains("403"), "an operator has no say in that");
+    assert!(operator.refuses(&["users", "set", "other"]).contains("403"), "an operator has no say in that");
 
     let folder = tempfile::tempdir().unwrap();
 
@@ -150,9 +159,9 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
     std::fs::write(&other, "[cluster]\nsecret = \"another secret\"\n").unwrap();
 
     let nobody = Operator { account: ("nobody", "knows"), ..operator };
-    assert!(nobody.refuses(&["users", "add", "again", "--as-node", other.to_str().unwrap()]).contains("401"));
+    assert!(nobody.refuses(&["users", "set", "again", "--as-node", other.to_str().unwrap()]).contains("401"));
 
-    let added = nobody.says(&["users", "add", "again", "--role", "admin", "--as-node", node.to_str().unwrap()]);
+    let added = nobody.says(&["users", "set", "again", "--role", "admin", "--as-node", node.to_str().unwrap()]);
     assert_eq!(added, "again is added with role admin\n");
 
     admin.says(&["users", "remove", "again"]);
@@ -172,9 +181,9 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
     assert_eq!(admin.says(&explain), "allowed by policy all-others-may\n");
 
     let last = admin.says(&["policies", "list"]).lines().count() - 2;
-    assert!(admin.says(&["policies", "place", "no-home", "99"]).contains(&format!("is now at position {last} ")));
+    assert!(admin.says(&["policies", "move", "no-home", "99"]).contains(&format!("is now at position {last} ")));
 
-    admin.says(&["policies", "place", "no-home", "0"]);
+    admin.says(&["policies", "move", "no-home", "0"]);
     for (fields, named) in [
         (r#""actions":["publish"]"#, "unknown action \"publish\""),
         (r#""actions":["pub"],"resource":["a"]"#, "resource: unknown field"),
@@ -265,7 +274,7 @@ fn all_clients_reconnect_after_a_storm_and_every_status_is_correct() {
     assert!(back["returned"]["all_back_s"].as_f64().is_some_and(|s| s > 0.0), "{back}");
     assert_eq!(back["status"]["false_when_back"], 0, "{back}");
 
-    let gone = storm("--stay-away --share 50");
+    let gone = storm("--stay-offline --share 50");
     assert!(gone["dropped"] == 75 && gone["status"]["all_false_s"].as_f64().is_some_and(|s| s > 0.0), "{gone}");
 }
 

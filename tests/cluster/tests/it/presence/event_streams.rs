@@ -536,7 +536,7 @@ fn watch_prints_connects_and_disconnects_and_survives_a_node_crash() {
     assert_eq!(next_client(), pair("client_disconnected", "dev/0"));
 
     drop((lost, other));
-    let plain = Watching::start(&cluster, &["--client", "dev/2"]);
+    let plain = Watching::start(&cluster, &["--client-id", "dev/2"]);
 
     // Its first node is dead: it is at another one when it prints the first line.
     deadline::until("a line", SOON * 3, || {

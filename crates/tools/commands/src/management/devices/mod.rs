@@ -36,9 +36,6 @@ pub enum DevicesCommand {
     ///
     /// An existing identity keeps its keys, unless `--keyless` is given. Without `--property`, it keeps its properties.
     Set(SetArguments),
-    /// Create an identity, and fail if it exists.
-    #[command(hide = true)]
-    Add(SetArguments),
     /// Print the keys of an identity. The audit log records this.
     Keys(DeviceArguments),
     /// Replace one key with a random one, and print both. A connection that logged in with the old key is closed.
@@ -143,24 +140,16 @@ pub fn run(command: &DevicesCommand) -> Result<(), Failure> {
             let query = if *replace_sessions { sheet::REPLACE_SESSIONS } else { "" };
             print(device, &send(device, query, &[], &body)?)
         }
-        DevicesCommand::Add(SetArguments { device, property, keyless, .. }) => {
-            let body = GivenIdentity {
-                properties: Some(property.clone()),
-                keyless: keyless.then_some(true),
-                ..GivenIdentity::default()
-            };
-            print(device, &put(device, ("If-None-Match", "already has an identity"), &body)?)
-        }
         DevicesCommand::Rotate(RotateArguments { device, key }) => {
             let field = match key {
                 Key::Primary => KeyName::PrimaryKey,
                 Key::Secondary => KeyName::SecondaryKey,
             };
             let body = GivenIdentity { regenerate: vec![field], ..GivenIdentity::default() };
-            print(device, &put(device, MUST_EXIST, &body)?)
+            print(device, &update(device, &body)?)
         }
         DevicesCommand::RemoveKeys(device) => {
-            print(device, &put(device, MUST_EXIST, &GivenIdentity { keyless: Some(true), ..GivenIdentity::default() })?)
+            print(device, &update(device, &GivenIdentity { keyless: Some(true), ..GivenIdentity::default() })?)
         }
         DevicesCommand::Enable(device) => set_enabled(device, true),
         DevicesCommand::Disable(device) => set_enabled(device, false),
@@ -180,18 +169,10 @@ impl DeviceArguments {
     }
 }
 
-/// A precondition header, and what its failure says about the client id.
-type Precondition = (&'static str, &'static str);
-
-const MUST_EXIST: Precondition = ("If-Match", "has no identity");
-
-fn put(
-    device: &DeviceArguments,
-    (header, problem): Precondition,
-    body: &GivenIdentity,
-) -> Result<Received<DeviceIdentity>, Failure> {
-    send(device, "", &[(header, "*")], body).map_err(|failure| match failure.messages() {
-        [why] if why.starts_with("412") => Failure::new(format!("412: {} {problem}", printable(&device.id))),
+/// Changes an identity that exists.
+fn update(device: &DeviceArguments, body: &GivenIdentity) -> Result<Received<DeviceIdentity>, Failure> {
+    send(device, "", &[("If-Match", "*")], body).map_err(|failure| match failure.messages() {
+        [why] if why.starts_with("412") => Failure::new(format!("412: {} has no identity", printable(&device.id))),
         _ => failure,
     })
 }
@@ -208,7 +189,7 @@ fn send(
 }
 
 fn set_enabled(device: &DeviceArguments, enabled: bool) -> Result<(), Failure> {
-    let identity = put(device, MUST_EXIST, &GivenIdentity { enabled: Some(enabled), ..GivenIdentity::default() })?.body;
+    let identity = update(device, &GivenIdentity { enabled: Some(enabled), ..GivenIdentity::default() })?.body;
     let changed = json!({"client_id": device.id, "enabled": enabled});
     output::print_result(device.api.json, &changed, format_args!("{} is {}", printable(&device.id), state(&identity)))
 }

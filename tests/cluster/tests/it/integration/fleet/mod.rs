@@ -78,7 +78,7 @@ impl Scenario {
     fn connect_fleet(&self, cluster: &Cluster, more_flags: &str) -> Bench {
         let devices = self.devices;
         let interval_ms = (self.devices * 1_000 / MESSAGES_PER_SECOND_MAX).max(2_000);
-        let flags = format!("--devices {devices} --interval-ms {interval_ms} --duration-s 900 --keep {more_flags}");
+        let flags = format!("--devices {devices} --interval {interval_ms}ms --duration 900s --keep {more_flags}");
         let mut bench = Bench::start(cluster, ADMIN, &flags);
         bench.wait_for(CONNECTED);
         self.print(&format!("{devices} devices are connected"));

@@ -29,7 +29,7 @@ fn after_the_fleet_benchmark_with_faults_the_table_equals_the_status_query() {
     (0..20).for_each(|number| drop(cluster.connect(0, &format!("parked-{number}"))));
     let interval_ms = (devices * 1_000 / MESSAGES_PER_SECOND_MAX).max(2_000);
     let users = if is_scaled { "--keep" } else { "--keep --shared-user" };
-    let flags = format!("--devices {devices} --interval-ms {interval_ms} --connect-rate 400 --duration-s 900 {users}");
+    let flags = format!("--devices {devices} --interval {interval_ms}ms --connect-rate 400 --duration 900s {users}");
     let mut bench = Bench::start(&cluster, ADMIN, &flags);
     bench.wait_for(CONNECTED);
 
