@@ -30,7 +30,7 @@ pub enum DevicesCommand {
     List(ListArguments),
     /// Show a device's identity, status, credential, fleets, alerts, rejections and diagnosis.
     ///
-    /// It also shows a device that has no identity, but then exits with code 1.
+    /// It also shows a device that has no identity. Exits with 1 if nothing is known about the client id.
     Show(DeviceArguments),
     /// Create an identity with two random keys, or replace its properties. Prints the keys.
     ///

@@ -1,4 +1,4 @@
-//! Implements `rollcall devices show`: the identity as earlier releases print it, and then the rest of the device.
+//! Implements `rollcall devices show`: the identity, and then the rest of the device.
 
 use super::{DeviceArguments, print};
 use crate::{
@@ -17,41 +17,37 @@ use rollcall_terminal::{
 };
 use serde_json::json;
 
-/// Fails if there is no identity, because scripts test for one with this command. It prints the rest even then.
 pub(super) fn run(device: &DeviceArguments) -> Result<(), Failure> {
     let api = Api::new(&device.api)?;
     let identity = match api.read::<Received<DeviceIdentity>>(&device.path()) {
-        Err(failure) if has_status(&failure, "403: ") => return show_without_identity(&api, device),
-        Err(failure) if !has_status(&failure, "404: ") => return Err(failure),
-        result => result,
+        Ok(identity) => identity,
+        Err(failure) if has_status(&failure, "403: ") || has_status(&failure, "404: ") => {
+            return show_without_identity(&api, device);
+        }
+        Err(failure) => return Err(failure),
     };
 
     let report = match read_report(&api, device) {
         Ok(report) if is_known(&report.body) => report,
-        Ok(_) => return print(device, &identity?),
+        Ok(_) => return print(device, &identity),
         Err(failure) => {
-            print(device, &identity?)?;
+            print(device, &identity)?;
             output::print_stderr(format_args!("only the identity is shown: {}", failure.messages().join("; ")));
             return Ok(());
         }
     };
 
     if device.api.json {
-        let mut object = identity.as_ref().map_or_else(|_| json!({"client_id": device.id}), |it| it.json.clone());
+        let mut object = identity.json;
         object["device"] = report.json;
-        output::json(object)?;
-    } else {
-        match &identity {
-            Ok(identity) => print(device, identity)?,
-            Err(_) => output::print(field("client", &device.id))?,
-        }
-        output::print(describe(&report.body))?;
+        return output::json(object);
     }
 
-    identity.map(drop)
+    print(device, &identity)?;
+    output::print(describe(&report.body))
 }
 
-/// A limited credential may read a device's report, but not its identity.
+/// For a device that has no identity, and for a limited credential, which may read only the report.
 fn show_without_identity(api: &Api, device: &DeviceArguments) -> Result<(), Failure> {
     let report = read_report(api, device)?;
     if !is_known(&report.body) {

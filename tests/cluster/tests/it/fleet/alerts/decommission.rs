@@ -72,10 +72,11 @@ fn decommissioning_removes_only_what_a_device_owns_and_raises_no_alert() {
     assert_eq!((&shown["enabled"], &shown["device"]["state"]), (&json!(true), &json!("never_connected")));
     assert_eq!(shown["device"]["credential"]["role"], "client");
 
-    let shown = run(&cluster, "devices show d-dead", 1);
-    for part in ["offline since", "user dead (role client)", "Open alerts", "404: there is no device identity"] {
+    let shown = run(&cluster, "devices show d-dead", 0);
+    for part in ["offline since", "user dead (role client)", "Open alerts"] {
         assert!(shown.contains(part), "{shown}");
     }
+    assert!(run(&cluster, "devices show d-unknown", 1).contains("404: there is no device with the client id"));
 
     assert!(run(&cluster, "devices decommission d-online", 1).contains("add --yes"));
     assert!(run(&cluster, "devices decommission d-online --dry-run", 0).contains("its user \"own\" is removed"));
