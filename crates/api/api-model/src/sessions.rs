@@ -23,9 +23,7 @@ pub struct Session {
     pub queued_messages: u32,
     pub queued_bytes: u64,
     /// The number of messages dropped because the session's queue was full.
-    // `None` only from an older node, which does not count them.
-    #[schema(value_type = u64, required = true)]
-    pub dropped_messages: Option<u64>,
+    pub dropped_messages: u64,
     /// The session expiry interval in seconds; 4294967295 means that the session never expires.
     #[schema(value_type = u64)]
     pub expiry_s: u32,

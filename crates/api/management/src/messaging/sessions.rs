@@ -27,7 +27,7 @@ pub(crate) fn session_response(session: PersistentSession) -> Session {
         subscriptions: session.subscriptions,
         queued_messages: session.queued_messages,
         queued_bytes: session.queued_bytes,
-        dropped_messages: Some(session.dropped_messages),
+        dropped_messages: session.dropped_messages,
         expiry_s: session.expiry_s,
         expires_in_ms: session.expires_in_ms.filter(|_| session.expiry_s != u32::MAX),
     }

@@ -84,9 +84,7 @@ impl Subject {
 
     pub(super) fn takes_part_in(&self, case: &Case) -> bool {
         match self.kind {
-            Kind::Rollcall => true,
-            // An earlier release rejects the key.
-            Kind::Baseline => !case.layout.has_summary,
+            Kind::Rollcall | Kind::Baseline => true,
             _ if !case.has_peers => false,
             Kind::BareHttp => matches!(case.load, Load::Status { .. }),
             Kind::FlashMq | Kind::Mosquitto => matches!(case.load, Load::Publish { .. } | Load::Connect { .. }),

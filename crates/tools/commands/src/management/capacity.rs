@@ -27,7 +27,7 @@ fn shortfall(status: &RebalanceResponse, name: &str) -> Option<(usize, String)> 
 }
 
 /// Warns if some of the node's clients do not fit on the other nodes, and returns their number. A failed query is not
-/// an error, because older nodes lack the endpoint.
+/// an error, because the warning is only advice.
 pub(super) fn warn_of_shortfall(api: &Api, name: &str) -> Option<usize> {
     let (excess, warning) = shortfall(&api.read("rebalance").ok()?, name)?;
     output::print_stderr(format_args!("warning: {warning}"));

@@ -125,7 +125,7 @@ fn summary(details: &ClientDetails) -> String {
     };
 
     let session_text = session.map(|session| {
-        let dropped = optional(session.dropped_messages);
+        let dropped = session.dropped_messages;
         format!("persistent, {} queued ({} bytes), {dropped} dropped", session.queued_messages, session.queued_bytes)
     });
 

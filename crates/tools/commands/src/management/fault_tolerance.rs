@@ -80,8 +80,7 @@ pub(super) fn show(arguments: &ManagementArguments) -> Result<(), Failure> {
     sentences(api.read(PATH)?).into_iter().try_for_each(output::line)
 }
 
-/// Prints the fault tolerance to standard error, because scripts parse the table of nodes. A node of an earlier release
-/// does not report it.
+/// Prints the fault tolerance to standard error, because scripts parse the table of nodes.
 pub(super) fn print_notice(api: &Api) {
     if let Ok(tolerance) = api.read(PATH) {
         sentences(tolerance).into_iter().for_each(output::print_stderr);

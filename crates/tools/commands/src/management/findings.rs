@@ -38,7 +38,7 @@ impl FindingLog {
         std::mem::take(&mut self.received.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Prints the warnings of a stored resource that were not among the findings. An older node sends only these.
+    /// Prints the warnings of a stored resource that were not among the findings. The header holds only the first few.
     pub(super) fn print_rest(&self, path: &str, stored: &Resource) {
         let printed = self.take();
         let kind = path.split('/').next().unwrap_or_default();

@@ -133,7 +133,7 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
             findings::print(&serde_json::from_slice::<PolicyChangeResult>(&body).unwrap_or_default().findings);
             true
         }
-        Err(failure) if arguments.place.is_none() && needs_separate_requests(&failure) => false,
+        Err(failure) if arguments.place.is_none() && is_too_large(&failure) => false,
         Err(failure) => return Err(failure),
     };
 
@@ -163,11 +163,8 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns true if the node has an older release, the cluster has not adopted format 8, or the file is too large.
-fn needs_separate_requests(failure: &Failure) -> bool {
-    let has_status =
-        |why: &str| ["404", "409: a node runs an older release", "413"].iter().any(|one| why.starts_with(one));
-    failure.messages().iter().any(|why| has_status(why))
+fn is_too_large(failure: &Failure) -> bool {
+    failure.messages().iter().any(|why| why.starts_with("413"))
 }
 
 /// Pairs each policy with its name. A repeated name replaces the earlier policy in its position.

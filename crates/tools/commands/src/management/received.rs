@@ -6,10 +6,10 @@
 use rollcall_api_model as model;
 use rollcall_terminal::{failure::Failure, output};
 use serde::{
-    Deserialize, Deserializer, Serialize,
+    Deserialize, Deserializer,
     de::{DeserializeOwned, Error as _},
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub(super) struct Received<T> {
     pub(super) body: T,
@@ -21,17 +21,6 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Received<T> {
         let json = Value::deserialize(deserializer)?;
         let body = T::deserialize(&json).map_err(D::Error::custom)?;
         Ok(Received { body, json })
-    }
-}
-
-impl<T: Serialize> Received<T> {
-    /// Returns the JSON object, with the defaults of the fields that an older node lacks.
-    pub(super) fn json_with_defaults(&self) -> Value {
-        let mut merged = json!(self.body);
-        if let (Some(fields), Some(received)) = (merged.as_object_mut(), self.json.as_object()) {
-            fields.extend(received.clone());
-        }
-        merged
     }
 }
 
@@ -115,13 +104,7 @@ lists! {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn adding_defaults_keeps_unknown_fields() {
-        let body = json!({"backup": "b", "cluster": "c", "accounts": 1, "clients": 2, "messages": 3, "later": 4});
-        let merged = serde_json::from_value::<Received<model::Restored>>(body).unwrap().json_with_defaults();
-        assert_eq!((merged["sessions"].as_u64(), merged["later"].as_u64()), (Some(0), Some(4)));
-    }
+    use serde_json::json;
 
     #[test]
     fn json_output_neither_adds_nor_drops_fields() {

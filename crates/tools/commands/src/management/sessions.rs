@@ -7,7 +7,7 @@ use super::{
     received::Received,
     search_options::SessionSearchOptions,
     session_removal,
-    table::{cells, optional, table},
+    table::{cells, table},
 };
 use crate::payload;
 use rollcall_api_model::{FoundSessions, Queue, QueuedMessage, Session, Sessions};
@@ -79,7 +79,7 @@ fn show(
     let mut session: Received<Session> = node.read(&path(id))?;
     let mut queue = Queue::default();
     if *messages > 0 {
-        // A node of an older release lacks this call, and must still show the session.
+        // The session is still shown if its queue cannot be read.
         match node.read::<Received<Queue>>(&format!("{}/messages?limit={messages}", path(id))) {
             Ok(received) => {
                 session.json["queue"] = received.json;
@@ -122,11 +122,9 @@ fn row(session: &Session) -> Vec<String> {
         Some(ms) => ("away", format!("in {} s", ms.div_ceil(1000))),
         None => ("away", "never".to_owned()),
     };
-    let Session { client_id, username, subscriptions, queued_messages, queued_bytes, .. } = session;
+    let Session { client_id, username, subscriptions, queued_messages, queued_bytes, dropped_messages, .. } = session;
 
-    // Older releases do not count dropped messages.
-    let dropped = optional(session.dropped_messages);
-    cells(&[client_id, &state, username, subscriptions, queued_messages, queued_bytes, &expires, &dropped])
+    cells(&[client_id, &state, username, subscriptions, queued_messages, queued_bytes, &expires, dropped_messages])
 }
 
 #[cfg(test)]
@@ -134,11 +132,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_that_an_older_node_omits_is_a_dash() {
+    fn the_time_until_a_session_expires_is_rounded_up() {
         let session = json!({
             "client_id": "a", "username": "", "connected": false, "subscriptions": 1, "queued_messages": 2,
-            "queued_bytes": 3, "expiry_s": 9, "expires_in_ms": 1001,
+            "queued_bytes": 3, "dropped_messages": 4, "expiry_s": 9, "expires_in_ms": 1001,
         });
-        assert_eq!(row(&serde_json::from_value(session).unwrap()), ["a", "away", "-", "1", "2", "3", "in 2 s", "-"]);
+        assert_eq!(row(&serde_json::from_value(session).unwrap()), ["a", "away", "-", "1", "2", "3", "in 2 s", "4"]);
     }
 }

@@ -13,7 +13,7 @@ use rollcall_identities::{DeviceKey, validate_properties};
 use rollcall_text_files::{column_key, is_spreadsheet_damage, spreadsheet_artifact};
 use std::collections::HashMap;
 
-/// Columns that identify an exported roll call. Release 0.5.0 rejects a file with any of them.
+/// Columns that identify an exported roll call.
 const ROLL_CALL_KEYS: [&str; 3] = ["disconnectreason", "rejectionbesteffort", "rejectedat"];
 
 /// A valid row. No `Debug`, because it holds secrets.

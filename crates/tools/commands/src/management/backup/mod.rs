@@ -173,7 +173,7 @@ pub fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     let api = Api::streaming(&arguments.api, restore_timeout(checked.bytes))?;
     starting::wait_for_node(&api);
 
-    let target = restore_target(&api, arguments.disable_integrations)?;
+    let target = if arguments.disable_integrations { "backup?disable_integrations=true" } else { "backup" };
     let progress = progress_bar(checked.bytes, "{bar:40} {bytes}/{total_bytes}  restoring");
     let body = progress.wrap_read(open()?);
     let answer = api.post_file(target, checked.bytes, SendBody::from_owned_reader(body));
@@ -208,25 +208,12 @@ pub fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     );
 
     sentence.extend(warnings.iter().map(|warning| format!("\nwarning: {warning}")));
-    output::print_result(arguments.api.json, &restored.json_with_defaults(), sentence)
+    output::print_result(arguments.api.json, &restored.json, sentence)
 }
 
 /// The node restores a state only once it has all of it, so most of the work can follow the end of the upload.
 fn restore_timeout(file_bytes: u64) -> Duration {
     RESTORE_TIMEOUT_MIN + Duration::from_secs(file_bytes / RESTORE_BYTES_PER_SECOND)
-}
-
-fn restore_target(api: &Api, disable_integrations: bool) -> Result<&'static str, Failure> {
-    if !disable_integrations {
-        return Ok("backup");
-    }
-
-    // An older release would ignore the parameter and start the sinks.
-    if !String::from_utf8_lossy(&api.get("openapi.json")?).contains("disable_integrations") {
-        return Err(Failure::new("the node does not support --disable-integrations; upgrade it. Nothing was restored"));
-    }
-
-    Ok("backup?disable_integrations=true")
 }
 
 /// Creates a progress bar that is drawn only if standard error is a terminal.

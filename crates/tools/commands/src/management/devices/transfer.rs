@@ -152,14 +152,12 @@ fn check_properties(upload: &Upload, api: Result<Api, Failure>, merge: bool) -> 
 
 /// A node's own error says how far the import got, but a broken connection cannot.
 fn with_advice(failure: Failure, sent_bytes: u64) -> Failure {
-    let advice = match failure.messages() {
-        [message] if message.starts_with("request to") && sent_bytes > 0 => {
-            "if the node stopped during the import, a part of the file may be stored; importing it again is safe"
-        }
-        [message] if message.contains("merge_properties: unknown field") => "--merge needs release 0.5.0 on all nodes",
-        _ => return failure,
-    };
+    let is_broken = matches!(failure.messages(), [message] if message.starts_with("request to"));
+    if !is_broken || sent_bytes == 0 {
+        return failure;
+    }
 
+    let advice = "if the node stopped during the import, a part of the file may be stored; importing it again is safe";
     Failure::from_messages([failure.messages(), &[advice.to_owned()]].concat())
 }
 
@@ -197,7 +195,7 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
     import_identities(arguments, &Upload::from_rows(rows).map_err(Failure::new)?)
 }
 
-/// Streams identities alone, which has no limit on their number and works with nodes of earlier releases.
+/// Streams identities alone, which has no limit on their number.
 fn import_identities(arguments: &ImportArguments, upload: &Upload) -> Result<(), Failure> {
     let as_json = arguments.api.json;
     if arguments.dry_run {

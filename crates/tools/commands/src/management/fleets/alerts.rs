@@ -212,7 +212,7 @@ fn show(NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
     let node = Api::new(api)?;
     let mut rule = Value::Object(node.read(&RULES.path_of(name))?);
 
-    // An older node has no such list, and a token that is limited to fleets cannot read it.
+    // A token that is limited to fleets cannot read this list.
     if let Ok(AlertWebhooks { webhooks }) = node.read("alert-webhooks") {
         let webhook = webhooks.iter().find(|one| one.rule == *name);
         rule["webhook"] = json!(webhook.map(|one| &one.url));

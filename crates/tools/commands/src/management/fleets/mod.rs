@@ -154,7 +154,7 @@ fn list(arguments: &ManagementArguments) -> Result<(), Failure> {
     output::print(table(&COUNTS_HEADER, &list.body.fleets, counts_row))
 }
 
-/// Falls back to the plain counts: the scan of the users can fail, and a node of an earlier release rejects it.
+/// Falls back to the plain counts, because the scan of the users can fail.
 fn read_counts<T: DeserializeOwned>(api: &Api, path: &str) -> Result<T, Failure> {
     api.read(&format!("{path}?users=true")).or_else(|_| api.read(path))
 }

@@ -59,7 +59,7 @@ impl WebhookArguments {
             return Ok(());
         }
 
-        // An older node has no such list.
+        // A token that is limited to fleets cannot read this list.
         let Ok(AlertWebhooks { webhooks }) = node.read("alert-webhooks") else { return Ok(()) };
         let is_missing = |failure: Failure| failure.messages().iter().any(|why| why.starts_with("404:"));
         if webhooks.iter().any(|one| one.rule == name) && node.get(&RULES.path_of(name)).is_err_and(is_missing) {
@@ -70,7 +70,7 @@ impl WebhookArguments {
         Ok(())
     }
 
-    /// Returns `None` if only the rule changes, which nodes of earlier releases can do too.
+    /// Returns `None` if only the rule changes.
     pub(super) fn setup(&self, rule: Value, fleet: Option<Value>) -> Result<Option<GivenAlertSetup>, Failure> {
         let headers = Some(read_headers(&self.header).map_err(Failure::new)?).filter(|all| !all.is_empty());
         let routing_key = self.routing_key.as_deref().map(read_routing_key).transpose().map_err(Failure::new)?;

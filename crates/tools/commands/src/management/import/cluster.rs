@@ -74,7 +74,7 @@ impl Cluster {
     /// Deletes one item, except in a dry run.
     pub(super) fn delete(&self, path: &str) -> Result<ItemResult, Failure> {
         if self.dry_run {
-            // An older node has no dry run, and a sink is still used by the rule that the import would delete first.
+            // The item may be gone already, and a sink is still used by the rule that the import would delete first.
             return match retry::<IgnoredAny>(|| self.api.delete(&format!("{DRY_RUN_PREFIX}{path}"))) {
                 Err(failure) if matches!(status(&failure), Some(404 | 409)) => Ok(Ok(())),
                 response => item_result(response),

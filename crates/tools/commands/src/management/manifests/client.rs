@@ -88,11 +88,9 @@ impl Client {
 
 /// Returns how long a failure of [`Api`] is retried without `--retry-for`, or `None` if it is permanent.
 fn retry_time(message: &str, has_responded: bool) -> Option<Duration> {
-    let is_upgrading = message.contains("older release");
     match message.get(..3).and_then(|status| status.parse::<u16>().ok()) {
         Some(408 | 429 | 502..=504) => Some(OUTAGE_TIMEOUT),
-        Some(409) if is_upgrading => Some(FORMAT_TIMEOUT),
-        Some(404) if is_upgrading => Some(Duration::ZERO),
+        Some(409) if message.contains("older release") => Some(FORMAT_TIMEOUT),
         Some(_) => None,
         None if has_responded => Some(OUTAGE_TIMEOUT),
         None if message.contains("may be an MQTT port") => Some(FIRST_RESPONSE_TIMEOUT),

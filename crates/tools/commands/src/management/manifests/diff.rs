@@ -4,7 +4,6 @@ use rollcall_api_model::{ChangeAction, FieldChange, ManifestChange, OpenEnum};
 use rollcall_terminal::{failure::Failure, output::printable};
 
 const FINDINGS_SHOWN_MAX: usize = 50;
-/// Release 0.4 accepted no larger sink or source, so every value that it printed is still printed in full.
 const BUNDLE_BYTES_SHOWN_MAX: usize = 64 << 10;
 
 pub(super) fn render(changes: &[ManifestChange]) -> String {
