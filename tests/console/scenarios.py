@@ -178,10 +178,6 @@ def finds_and_kicks_a_client(t):
     browser.submit("Kick")
     assert device.gone.wait(WITHIN_S)
     browser.shows("#status", "Offline")
-    # The URLs of earlier releases.
-    for route, title in ((f"look-up/{urllib.parse.quote(ODD_ID, safe='')}", ODD_ID), ("access", "Policies")):
-        browser.go(route)
-        browser.shows("h1", title)
     browser.keys("/", "VIN0000001", Keys.ENTER)
     browser.shows("h1", "VIN0000001")
 

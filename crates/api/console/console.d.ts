@@ -10,7 +10,7 @@ type Values = Record<string, any>;
 interface Route { view: string; name: string; params: Record<string, string>; visit: number }
 /** A token has no name. */
 /** `name` is that of a local user, and `person` that of a single sign-on. `header` is empty if a proxy adds it. */
-interface SignedIn { header: string; name: string | null; person?: string; role?: string | null; scopes?: string[] | null; fleets?: string[] | null }
+interface SignedIn { header: string; name: string | null; person?: string; role?: string; scopes?: string[] | null; fleets?: string[] | null }
 interface Loaded<T> { data?: T; error?: any }
 interface Slice<T> { items: T[]; next?: string | null; unanswered?: string[]; total?: number; incomplete?: boolean }
 interface Pages<T> extends Loaded<Slice<T>> { number: number; previous?: () => void; next?: () => void }

@@ -4,12 +4,6 @@ import { query } from "./api/http.js";
 import { Store } from "./ui/store.js";
 
 /**
- * Views of earlier releases, whose URLs may be bookmarked.
- * @type {Map<string, string>}
- */
-const RENAMED = new Map([["look-up", "clients"], ["access", "policies"]]);
-
-/**
  * @param {number} visit counts navigations, so that each one starts its view afresh
  * @returns {Route}
  */
@@ -23,7 +17,7 @@ function parse(visit) {
     // A lone % was typed by hand, and stands for itself.
   }
   const params = Object.fromEntries(new URLSearchParams(search.join("?")));
-  return { view: RENAMED.get(view) ?? (view || "overview"), name, params, visit };
+  return { view: view || "overview", name, params, visit };
 }
 
 export const route = new Store(parse(0));

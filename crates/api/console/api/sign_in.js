@@ -4,18 +4,12 @@ import { ApiError, request } from "./http.js";
 import { keep, session } from "./session.js";
 
 /**
- * The role is null if the node runs an earlier release, which does not report it.
  * @param {SignedIn} credential
  * @returns {Promise<SignedIn>}
  */
 async function withRole(credential) {
-  try {
-    const { role, scopes, fleets } = await request("whoami", { credential });
-    return { ...credential, role, scopes, fleets };
-  } catch (error) {
-    if (error instanceof ApiError && error.status === 404) return { role: null, ...credential };
-    throw error;
-  }
+  const { role, scopes, fleets } = await request("whoami", { credential });
+  return { ...credential, role, scopes, fleets };
 }
 
 /** @param {SignedIn} credential */

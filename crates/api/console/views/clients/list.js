@@ -3,7 +3,7 @@
 import { query, request } from "../../api/http.js";
 import { usePages } from "../../api/paging.js";
 import { useQuery } from "../../api/polling.js";
-import { orPlainList, SEARCH_MS, sortingOf } from "../../api/search.js";
+import { SEARCH_MS, sortingOf } from "../../api/search.js";
 import { Filters } from "../../ui/form.js";
 import { ago, disconnectReason, NONE, protocol } from "../../ui/format.js";
 import { Card, clientLink, code, Page } from "../../ui/parts.js";
@@ -46,17 +46,9 @@ function timeRange({ changed = "", from, to }) {
 const fetchClients = (params, { sort, order }) => (after, limit, signal) => {
   const { text, address, prefix, username, node, online } = params;
   const { since, until } = timeRange(params);
-  const shared = { prefix, username, node, online, since, limit };
-  const search = request(`search/clients${query({ ...shared, text, address, until, sort, order, after })}`, { signal });
-  return orPlainList(search.then(({ clients, ...page }) => ({ items: clients, ...page })), [
-    text,
-    address,
-    until,
-    params.sort,
-  ], async () => {
-    const page = await request(`clients${query({ ...shared, cursor: after })}`, { signal });
-    return { items: page.clients, next: page.cursor };
-  });
+  const criteria = { prefix, username, node, online, since, limit, text, address, until, sort, order, after };
+  const search = request(`search/clients${query(criteria)}`, { signal });
+  return search.then(({ clients, ...page }) => ({ items: clients, ...page }));
 };
 
 /** @param {Route} route */

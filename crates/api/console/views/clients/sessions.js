@@ -2,7 +2,7 @@
 
 import { query, request, segment } from "../../api/http.js";
 import { usePages } from "../../api/paging.js";
-import { orPlainList, SEARCH_MS, sortingOf } from "../../api/search.js";
+import { SEARCH_MS, sortingOf } from "../../api/search.js";
 import { DeleteButton } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
 import { bytes, duration, NONE, number } from "../../ui/format.js";
@@ -43,16 +43,12 @@ const SORT_KEYS = {
   Expires: "expires",
 };
 
-/** @type {(page: Api.Sessions | Api.FoundSessions) => Slice<Api.Session>} */
+/** @type {(page: Api.FoundSessions) => Slice<Api.Session>} */
 const toSlice = ({ sessions, ...page }) => ({ items: sessions, ...page });
 
 /** @type {(params: Values) => import("../../api/paging.js").Fetcher<Api.Session>} */
 const fetchSessions = ({ text, connected, sort, order }) => (after, limit, signal) =>
-  orPlainList(
-    request(`search/sessions${query({ text, connected, sort, order, after, limit })}`, { signal }).then(toSlice),
-    [text, connected, sort],
-    () => request(`sessions${query({ after, limit })}`, { signal }).then(toSlice),
-  );
+  request(`search/sessions${query({ text, connected, sort, order, after, limit })}`, { signal }).then(toSlice);
 
 /** @param {Route} route */
 export function Sessions({ params }) {

@@ -6,7 +6,7 @@ import { SEARCH_MS } from "../../api/search.js";
 import { href } from "../../router.js";
 import { NONE, number, plural } from "../../ui/format.js";
 import { icon } from "../../ui/icons.js";
-import { Button, ErrorNotice, figures, Notice } from "../../ui/parts.js";
+import { Button, ErrorNotice, figures } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { percentOf, stateBar } from "../../ui/state_bar.js";
 import { editFleet } from "../fleets/fleet_form.js";
@@ -53,11 +53,7 @@ export function DeviceTotals({ counts, rules }) {
 
   return html`
     <section id="totals" class="stack" aria-label="Devices">
-      ${
-        union.error?.code === "older_members"
-          ? html`<${Notice}>The totals of several fleets appear once the upgrade of the cluster is finished.<//>`
-          : !counts.error && html`<${ErrorNotice} error=${union.error} />`
-      }
+      ${!counts.error && html`<${ErrorNotice} error=${union.error} />`}
       ${
         figures([
           figure("online", "Online", "good"),

@@ -62,10 +62,6 @@ export function WorstSites({ fleets, params }) {
   const isSite = label === undefined || label.toLowerCase() === "site";
   return html`
     <${Card} title=${isSite ? "Worst sites" : `Worst by ${label}`} id="sites" actions=${actions}>
-      ${
-        labels.error?.code === "older_members"
-          ? html`<${Empty}>The counts by site appear once the upgrade of the cluster is finished.<//>`
-          : whenLoaded(labels, () => (label === undefined ? noLabels : rows))
-      }
+      ${whenLoaded(labels, () => (label === undefined ? noLabels : rows))}
     <//>`;
 }
