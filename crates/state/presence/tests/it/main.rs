@@ -22,6 +22,5 @@ mod stored;
 mod takeover_wills;
 mod transcripts;
 mod watches;
-mod will_outbox;
 mod wills;
 mod world;
