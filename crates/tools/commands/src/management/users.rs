@@ -3,8 +3,8 @@
 use super::{
     Api, Method,
     arguments::{
-        Change, NamedArguments, NewPasswordArguments, UserListArguments, UserPasswordArguments,
-        UserRole, UserSetArguments, UsersCommand,
+        Change, NamedArguments, NewPasswordArguments, UserListArguments, UserPasswordArguments, UserRole,
+        UserSetArguments, UsersCommand,
     },
     findings::{dry_run_delete, dry_run_put},
     listing::parameters,
