@@ -13,13 +13,12 @@ mod version_one;
 pub use files::{PasswordFile, PemInput, TlsFiles, TlsPem};
 pub use provider::crypto_provider;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
-use rollcall_text_files::{Pem, PemError};
+use rollcall_text_files::{Pem, PemError, encode_pem};
 use rustls::{
     ClientConfig, RootCertStore,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier},
     pki_types::{
-        CertificateDer, PrivateKeyDer, ServerName,
+        CertificateDer, PrivateKeyDer,
         pem::{PemObject as _, SectionKind},
     },
 };
@@ -149,13 +148,6 @@ impl ClientTls {
         Ok(ClientTls { config, verifier, authorities, identity: Some(ClientIdentity { chain: chain.pem, key }) })
     }
 
-    /// Returns true if a configured authority could be the certificate of `host`. Only [`Self::verifier`] accepts that.
-    #[must_use]
-    pub fn needs_verifier(&self, host: &str) -> bool {
-        let mut authorities = self.authorities.iter().flat_map(|given| &given.der);
-        ServerName::try_from(host).is_ok_and(|name| authorities.any(|one| verifier::is_authority_with_name(one, &name)))
-    }
-
     /// Trusts the authorities in `file`, or else the public ones. An error names the file and its `option`.
     pub fn from_ca_file(option: &str, file: Option<&Path>) -> Result<Self, String> {
         let Some(file) = file else { return ClientTls::new(None, None).map_err(|error| error.to_string()) };
@@ -200,7 +192,7 @@ pub fn repair_stored_pem(pem: Vec<u8>) -> Vec<u8> {
             _ => return None,
         };
 
-        Some(format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(der)))
+        Some(encode_pem(label, &der))
     };
 
     let text = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);

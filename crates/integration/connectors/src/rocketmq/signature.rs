@@ -1,8 +1,8 @@
 //! Signs requests with the scheme `MQv2-HMAC-SHA1`.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use jiff::Timestamp;
 use sha1::Sha1;
-use time::UtcDateTime;
 
 #[derive(Clone)]
 pub(super) struct Signer {
@@ -17,8 +17,7 @@ impl Signer {
 
     /// Returns the `authorization` header for a request with this `x-mq-date-time`.
     pub(super) fn authorization(&self, date_time: &str) -> String {
-        let signature = self.mac.clone().chain_update(date_time).finalize().into_bytes();
-        let signature: String = signature.iter().map(|byte| format!("{byte:02X}")).collect();
+        let signature = hex::encode_upper(self.mac.clone().chain_update(date_time).finalize().into_bytes());
 
         format!("MQv2-HMAC-SHA1 Credential={}, SignedHeaders=x-mq-date-time, Signature={signature}", self.access_key)
     }
@@ -26,8 +25,5 @@ impl Signer {
 
 /// Returns the current time in UTC, such as `20260131T235959Z`.
 pub(super) fn date_time() -> String {
-    let now = UtcDateTime::now();
-    let (year, month, day) = now.to_calendar_date();
-    let (hour, minute, second) = now.as_hms();
-    format!("{year}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
+    Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string()
 }
