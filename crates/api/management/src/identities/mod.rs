@@ -168,7 +168,7 @@ pub(super) async fn put(
         return Err(DetailedProblem::new(FOREIGN_SESSION, session.describe_with_id()));
     }
 
-    let before = call.in_runtime(call.deps.identities.usage(&client_id)).await?;
+    let before = call.in_runtime(call.deps.identities.usage(&client_id)).await.map_err(Problem::from)?;
     let has_other_login = before.holder.is_some() && !before.identity.is_some_and(|identity| identity.has_keys());
     let status = match change(call, &client_id, update, AuditAction::PutDeviceIdentity, &summary).await? {
         IdentityOutcome::Created => StatusCode::CREATED,
