@@ -16,9 +16,7 @@ pub struct NodeStatus {
     pub usage: ResourceUsage,
     pub listeners: Vec<ListenerStatus>,
     pub authenticators: Vec<AuthenticatorStatus>,
-    /// `None` from a node of release 0.5.0.
     pub replication: Option<NodeReport>,
-    /// `None` from a node of release 0.5.0.
     pub size: Option<NodeSize>,
 }
 

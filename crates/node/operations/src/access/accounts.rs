@@ -20,7 +20,7 @@ use std::{
     future::pending,
     sync::{
         Arc,
-        atomic::{AtomicI64, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -46,7 +46,6 @@ pub struct ReplicatedAccounts {
     /// The revision of the access settings from which the policies were last compiled, or 0 before the first
     /// compilation.
     revision: AtomicU64,
-    wall_clock_offset_ms: AtomicI64,
     /// The revision against which this node's connections and sessions were last checked.
     enforced: watch::Sender<Option<u64>>,
     /// Identifies the policies for which a warning about the Mosquitto variables `%u` and `%c` was logged. The set
@@ -65,7 +64,6 @@ impl ReplicatedAccounts {
             block_rules: ArcSwap::default(),
             blocked: BlockedCertificates::new(certificates),
             revision: AtomicU64::new(0),
-            wall_clock_offset_ms: AtomicI64::new(0),
             enforced: watch::Sender::default(),
             warned_policies: Mutex::default(),
         };
@@ -82,19 +80,13 @@ impl ReplicatedAccounts {
 
         // The revision of a bootstrapped cluster is never 0.
         let revision = if applied.state.settings().is_some() { applied.state.permissions_revision() } else { 0 };
-        let is_current = revision == self.revision.load(Ordering::SeqCst);
-
-        // Before format 9, the deadlines move with the wall clock.
-        let offset_ms = applied.state.real_time().offset_ms();
-        if self.wall_clock_offset_ms.swap(offset_ms, Ordering::SeqCst) != offset_ms || !is_current {
-            let rules = applied.state.access().block_rules().values();
-            let rules = CompiledBlockRules::with_deadlines(rules, |rule| applied.state.deadline(rule.end()));
-            self.block_rules.store(Arc::new(rules));
-        }
-
-        if is_current {
+        if revision == self.revision.load(Ordering::SeqCst) {
             return;
         }
+
+        let rules = applied.state.access().block_rules().values();
+        let rules = CompiledBlockRules::with_deadlines(rules, |rule| applied.state.deadline(rule.end()));
+        self.block_rules.store(Arc::new(rules));
 
         let compiled = applied.state.compile_policies(self.default_effect);
         for (name, error) in compiled.compile_errors() {

@@ -22,10 +22,8 @@ pub(crate) async fn collect(member: &Member, peers: &Peers) -> Option<Survey> {
 }
 
 async fn query(peers: &Peers, node: NodeId) -> (NodeId, NodeResponse) {
-    let response = match peers.query::<NodeStatus>(node, Kind::NodeStatus).await {
-        Some(status) => status.replication.map_or(NodeResponse::WithoutReport, NodeResponse::Report),
-        None => NodeResponse::Silent,
-    };
+    let status = peers.query::<NodeStatus>(node, Kind::NodeStatus).await;
+    let response = status.and_then(|status| status.replication).map_or(NodeResponse::Silent, NodeResponse::Report);
 
     (node, response)
 }

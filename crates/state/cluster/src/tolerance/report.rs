@@ -9,8 +9,6 @@ use std::collections::BTreeSet;
 pub enum NodeResponse {
     /// The node is down, starting or unreachable.
     Silent,
-    /// The node runs, but its release sends no report.
-    WithoutReport,
     Report(NodeReport),
 }
 

@@ -39,8 +39,6 @@ pub enum VoterState {
     /// The replica lags, has no leader, or is not open yet.
     Behind,
     Stopping,
-    /// The node runs, but does not report its replicas.
-    Unknown,
     /// The node runs, but its replica has failed or it cannot write to its disk.
     Failed,
     /// The node does not respond.
@@ -119,7 +117,6 @@ impl SurveyedGroup {
 fn survey_node(member: &Member, is_drained: bool, response: Option<&NodeResponse>) -> SurveyedNode {
     let serves_clients = match response {
         Some(NodeResponse::Report(report)) => report.serves_clients && !report.is_stopping,
-        Some(NodeResponse::WithoutReport) => member.live_incarnation().is_some(),
         Some(NodeResponse::Silent) | None => false,
     };
 
@@ -181,7 +178,6 @@ fn presumed_voters(state: &ClusterState, id: GroupId, responses: &BTreeMap<NodeI
 fn voter_state(group: GroupId, response: Option<&NodeResponse>, replica: Option<&ReplicaReport>) -> VoterState {
     let report = match response {
         Some(NodeResponse::Report(report)) => report,
-        Some(NodeResponse::WithoutReport) => return VoterState::Unknown,
         Some(NodeResponse::Silent) | None => return VoterState::Down,
     };
 

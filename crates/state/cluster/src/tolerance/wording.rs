@@ -208,11 +208,6 @@ impl Survey {
             (self.voters_in(VoterState::Failed), "repair or replace ", "; `rollcall alarms` shows the failure"),
             (self.voters_in(VoterState::Stopping), "wait for the restart of ", ""),
             (leaving, "wait until the replicas of ", " have been replaced"),
-            (
-                self.voters_in(VoterState::Unknown),
-                "upgrade ",
-                ", one at a time; the earlier release does not report its replicas",
-            ),
             (self.voters_in(VoterState::Behind), "wait until the replicas on ", " have caught up"),
         ];
 

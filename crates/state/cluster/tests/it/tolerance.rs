@@ -25,7 +25,6 @@ fn any_group(nodes: usize) -> impl Strategy<Value = SurveyedGroup> {
         30 => Just(VoterState::InSync),
         1 => Just(VoterState::Behind),
         1 => Just(VoterState::Stopping),
-        1 => Just(VoterState::Unknown),
         3 => Just(VoterState::Down),
     ];
 
@@ -244,17 +243,6 @@ fn a_lagging_stopping_or_silent_voter_makes_the_others_indispensable() {
     check(|three| three.report(3).is_suspended = true, repair);
     check(|three| three.report(3).failed_groups = [PARTITION].into(), repair);
     check(|three| three.respond(3, NodeResponse::Silent), "start, repair or replace n3");
-}
-
-#[test]
-fn nodes_of_an_earlier_release_give_neither_safety_nor_an_alarm() {
-    let mut five = Fixture::new(&[""; 5]);
-    (1..=3).for_each(|node| five.respond(node, NodeResponse::WithoutReport));
-
-    assert_eq!(five.survey().tolerance().unavailable, []);
-    assert!(!five.may_stop(&[5]));
-    assert_eq!(five.summary(), "the cluster is not known to survive the loss of any node");
-    assert!(five.remedy().starts_with("upgrade n1, n2 and n3"));
 }
 
 #[test]
