@@ -3,6 +3,7 @@
 //! `cargo run --release -p rollcall-mqtt-listener --example bare_relay -- 127.0.0.1:1899`
 
 use ntex::{
+    SharedCfg,
     io::{Io, IoRef},
     rt::{DefaultRuntime, System},
     service::fn_service,
@@ -27,7 +28,8 @@ struct Subscriber {
 fn main() -> std::io::Result<()> {
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:1899".to_owned());
     System::new("relay", DefaultRuntime).block_on(async {
-        ntex::server::build().bind("relay", address, async |_| fn_service(serve))?.workers(1).run().await
+        let server = ntex::server::build().bind("relay", address, SharedCfg::default(), async |_| fn_service(serve))?;
+        server.workers(1).run().await
     })
 }
 

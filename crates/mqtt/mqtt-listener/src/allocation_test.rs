@@ -32,8 +32,6 @@ use tokio::{
 
 /// The message, its topic and its payload.
 const PER_MESSAGE: u64 = 3;
-/// ntex spawns one task for all writes that are due.
-const PER_READ: u64 = 1;
 const BURST: u16 = 16;
 /// An empty queue frees its memory, and grows again with the next burst.
 const PER_BURST_AND_QUEUE: u64 = 3;
@@ -65,7 +63,7 @@ fn check(filter: &'static str, qos: u8) {
         let [short, long] =
             [READS, 2 * READS].map(|reads| (0..RUNS).map(|_| count(filter, qos, per_read, reads)).min().unwrap());
         let counted = (long - short + READS / 2) / READS;
-        let limit = PER_MESSAGE * u64::from(per_read) + PER_READ + PER_BURST_AND_QUEUE * growing_queues;
+        let limit = PER_MESSAGE * u64::from(per_read) + PER_BURST_AND_QUEUE * growing_queues;
         assert!(
             (1..=limit).contains(&counted),
             "a read of {per_read} took {counted} allocations; the limit is {limit}"
@@ -129,7 +127,7 @@ impl Client {
             socket: context.broker.sockets.open(),
             dispatch_permit: Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap(),
         };
-        ntex::rt::spawn(serve(Box::new(accepted), context.clone(), std::rc::Rc::default())).detach();
+        ntex_rt::spawn_detached(serve(Box::new(accepted), context.clone(), std::rc::Rc::default()));
 
         let output = Connect::new(Version::V311, client_id).keep_alive(60).bytes();
         let mut client = Client { stream, input: Frames::default(), output };

@@ -1,7 +1,7 @@
 //! Settings of the MQTT listeners.
 
 use crate::wire::NamePolicy;
-use ntex::{SharedCfg, io::IoConfig, time::Seconds};
+use ntex::{SharedCfg, io::IoConfig, time::Seconds, util::BytePageSize};
 use rollcall_broker::Broker;
 use rollcall_cluster::Network;
 use rollcall_session::Limits;
@@ -10,6 +10,8 @@ use std::{net::SocketAddr, sync::Arc};
 
 /// How long ntex may flush a stream that is shutting down.
 const FLUSH_TIMEOUT: Seconds = Seconds(1);
+/// Backpressure starts when a read or write buffer holds this much, which bounds the memory of a slow client.
+const BUFFER_SIZE: BytePageSize = BytePageSize::Size16;
 
 /// Settings of the MQTT listeners of one node.
 #[derive(Clone)] // No `Debug`, because this type holds a secret.
@@ -145,7 +147,13 @@ pub(crate) struct ListenerContext {
 
 impl ListenerContext {
     pub(crate) fn new(broker: Arc<Broker>, config: &ListenerConfig) -> Self {
-        let io = SharedCfg::new("mqtt").add(IoConfig::new().set_disconnect_timeout(FLUSH_TIMEOUT)).into();
+        let io_config = IoConfig::new()
+            .set_shutdown_timeout(FLUSH_TIMEOUT)
+            .set_read_size(BytePageSize::Size4, BUFFER_SIZE)
+            .set_read_backpressure(BUFFER_SIZE.capacity())
+            .set_write_backpressure(BUFFER_SIZE.capacity());
+        let io = SharedCfg::new("mqtt").add(io_config).into();
+
         let name_policy = if config.plain_names { NamePolicy::Strict } else { NamePolicy::Any };
         let limits = config.limits.clone();
         let certificates = config.certificates.clone();

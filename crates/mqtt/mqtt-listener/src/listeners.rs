@@ -94,8 +94,9 @@ impl MqttListeners {
         let thread = std::thread::Builder::new()
             .name("mqtt-accept".into())
             .spawn(move || {
-                ntex::rt::System::new("mqtt", ntex::rt::DefaultRuntime)
-                    .block_on(run_acceptor(config, broker, received));
+                // ntex's latency probes would wake every idle worker ten times a second.
+                let system = ntex_rt::System::build().name("mqtt").latency_interval(0).ping_interval(0);
+                system.build(ntex::rt::DefaultRuntime).block_on(run_acceptor(config, broker, received));
             })
             .map_err(|error| StartError::Thread(error.to_string()))?;
 
@@ -148,7 +149,7 @@ impl MqttListeners {
 
 /// The main loop of the acceptor thread: executes commands and accepts sockets.
 async fn run_acceptor(config: ListenerConfig, broker: Arc<Broker>, mut commands: mpsc::Receiver<Command>) {
-    let mut workers = Workers::start(config.workers, ListenerContext::new(broker.clone(), &config));
+    let workers = Workers::start(config.workers, ListenerContext::new(broker.clone(), &config));
     workers.ready().await;
 
     let dispatch_permits = Arc::new(Semaphore::new(DISPATCHED_PER_WORKER_MAX * config.workers.max(1)));

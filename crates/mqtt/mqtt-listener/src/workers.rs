@@ -5,38 +5,44 @@ use crate::{
     serve::{AcceptedSocket, serve},
     transport::handshake_queue::HandshakeQueue,
 };
-use ntex::{Service, ServiceCtx, ServiceFactory};
-use ntex_server::{Server, ServerConfiguration, WorkerPool};
-use std::rc::Rc;
-use tokio::sync::watch;
+use ntex::time::Millis;
+use ntex_server::{Affinity, LoadBalancing, Server, ServerConfiguration, ServerStatus, WorkerPool};
+use ntex_service::{Ctx, Service};
+use std::{io, rc::Rc};
 
-/// How long workers may keep serving connections when the pool stops. The broker normally closes them first.
-const SHUTDOWN_TIMEOUT_MS: u32 = 2000;
+/// How long the pool waits for its workers when it stops. The broker normally closes their connections first.
+const SHUTDOWN_TIMEOUT: Millis = Millis(2000);
 
 pub(crate) struct Workers {
-    /// Sockets are boxed because ntex's service call has space for several copies of one until the connection ends.
     server: Server<Box<AcceptedSocket>>,
-    ready: watch::Receiver<bool>,
 }
 
 impl Workers {
     /// Starts the pool. Must be called on a thread of an ntex system, which owns the pool's tasks.
     pub(crate) fn start(threads: usize, shared: ListenerContext) -> Self {
-        let (is_ready, ready) = watch::channel(false);
         let server = WorkerPool::new()
             .name("mqtt")
             .workers(threads.max(1))
+            // The node's other threads share the cores, so a pinned worker could wait while another core is idle.
+            .affinity(Affinity::Disabled)
+            // Connections outlive the load that a worker has when they arrive.
+            .load_balancing(LoadBalancing::RoundRobin)
             .disable_signals()
-            .shutdown_timeout(ntex::time::Millis(SHUTDOWN_TIMEOUT_MS))
-            .run(PoolConfig { shared, is_ready });
+            .graceful_shutdown_timeout(SHUTDOWN_TIMEOUT)
+            .run(PoolConfig(shared));
 
-        Workers { server, ready }
+        Workers { server }
     }
 
-    /// Waits until at least one worker accepts sockets.
-    pub(crate) async fn ready(&mut self) {
-        // An error means that the pool has stopped; `dispatch` will report that.
-        drop(self.ready.wait_for(|ready| *ready).await);
+    /// Waits until at least one worker accepts sockets, or the pool has stopped.
+    pub(crate) async fn ready(&self) {
+        loop {
+            let changed = self.server.status_changed();
+            if matches!(self.server.status(), ServerStatus::Ready | ServerStatus::Stopped) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// Passes a socket to a worker. Returns false and closes the socket if no worker is available.
@@ -51,52 +57,30 @@ impl Workers {
 
 /// Creates the service of each worker thread.
 #[derive(Clone)]
-struct PoolConfig {
-    shared: ListenerContext,
-    is_ready: watch::Sender<bool>,
-}
+struct PoolConfig(ListenerContext);
 
 impl ServerConfiguration for PoolConfig {
     type Item = Box<AcceptedSocket>;
-    type Factory = ConnectionService;
+    type Service = ConnectionService;
 
-    async fn create(&self) -> Result<ConnectionService, ()> {
-        Ok(ConnectionService { shared: self.shared.clone(), handshakes: Rc::default() })
-    }
-
-    fn paused(&self) {
-        self.is_ready.send_replace(false);
-    }
-
-    fn resumed(&self) {
-        self.is_ready.send_replace(true);
+    async fn create(&self) -> io::Result<ConnectionService> {
+        Ok(ConnectionService { shared: self.0.clone(), handshakes: Rc::default() })
     }
 }
 
 /// Serves sockets on one worker.
-#[derive(Clone)]
 struct ConnectionService {
     shared: ListenerContext,
     handshakes: Rc<HandshakeQueue>,
 }
 
-impl ServiceFactory<Box<AcceptedSocket>> for ConnectionService {
-    type Response = ();
-    type Error = ();
-    type Service = ConnectionService;
-    type InitError = ();
-
-    async fn create(&self, (): ()) -> Result<ConnectionService, ()> {
-        Ok(self.clone())
-    }
-}
-
-impl Service<Box<AcceptedSocket>> for ConnectionService {
-    type Response = ();
+impl Service<(), Box<AcceptedSocket>> for ConnectionService {
+    type Res = ();
     type Error = ();
 
-    async fn call(&self, accepted: Box<AcceptedSocket>, _: ServiceCtx<'_, Self>) -> Result<(), ()> {
-        serve(accepted, self.shared.clone(), self.handshakes.clone()).await;
+    async fn call(&self, accepted: Box<AcceptedSocket>, _: Ctx<'_, Self, ()>) -> Result<(), ()> {
+        // The worker takes its next socket only when this call returns. Its runtime owns the task.
+        ntex_rt::spawn_detached(serve(accepted, self.shared.clone(), self.handshakes.clone()));
         Ok(())
     }
 }

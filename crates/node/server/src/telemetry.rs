@@ -28,7 +28,7 @@ use tracing_subscriber::{
 
 /// Default filters for libraries that log every step at info level, or malformed requests at error level. The user's
 /// directives can override them. Trace spans are excluded from log lines.
-const LIBRARY_DIRECTIVES: &str = "openraft=error,openraft::raft::raft_inner=off,openraft::raft::api::management=off,actix_http::h1::dispatcher=off,actix_server=warn,ntex=warn,krafka=off,sled=warn,rollcall::trace=off";
+const LIBRARY_DIRECTIVES: &str = "openraft=error,openraft::raft::raft_inner=off,openraft::raft::api::management=off,actix_http::h1::dispatcher=off,actix_server=warn,ntex=warn,ntex_io=error,krafka=off,sled=warn,rollcall::trace=off";
 /// The number of lines that can be queued for the writer thread. Further lines are dropped.
 const QUEUED_LINES_MAX: usize = 4_096;
 /// How long `/readyz` reports dropped lines after it last detected one.

@@ -40,17 +40,6 @@ pub enum Packet {
     ServerOnly,
 }
 
-impl Packet {
-    /// Returns the application message if this packet is a PUBLISH, or the will message if it is a CONNECT.
-    pub fn message_mut(&mut self) -> Option<&mut Message> {
-        match self {
-            Packet::Publish(publish) => Some(Arc::make_mut(&mut publish.message)),
-            Packet::Connect(connect) => connect.will.as_mut().map(|will| &mut will.message),
-            _ => None,
-        }
-    }
-}
-
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Connect {
     pub protocol: Protocol,

@@ -64,13 +64,13 @@ impl Transport for ClientStream {
 
     #[inline]
     fn is_closed(&self) -> bool {
-        self.outbound.io.is_closed()
+        !self.outbound.io.is_active()
     }
 
     fn poll_peer_closed(&self, cx: &mut Context<'_>) -> Poll<()> {
         match self.outbound.io.poll_status_update(cx) {
             Poll::Ready(IoStatusUpdate::PeerGone(_)) => Poll::Ready(()),
-            Poll::Ready(IoStatusUpdate::KeepAlive | IoStatusUpdate::WriteBackpressure) | Poll::Pending => Poll::Pending,
+            Poll::Ready(IoStatusUpdate::Timeout | IoStatusUpdate::WriteBackpressure) | Poll::Pending => Poll::Pending,
         }
     }
 
@@ -94,11 +94,11 @@ impl Transport for ClientStream {
 
     #[inline]
     fn has_buffered_input(&self) -> bool {
-        self.outbound.io.with_read_buf(|buf| !buf.is_empty())
+        self.outbound.io.read_dst_size() > 0
     }
 
     fn input_ends_with_disconnect(&self) -> bool {
-        self.outbound.io.with_read_buf(|buf| DISCONNECTS.iter().any(|end| buf.ends_with(end)))
+        self.outbound.io.with_read_dst(|buf| DISCONNECTS.iter().any(|end| buf.ends_with(end)))
     }
 
     fn has_unread_bytes(&self) -> bool {
@@ -110,7 +110,7 @@ impl Transport for ClientStream {
     }
 
     fn peek_packet(&self) -> Option<PacketStart> {
-        self.outbound.io.with_read_buf(|buf| packet_start(buf))
+        self.outbound.io.with_read_dst(|buf| packet_start(buf))
     }
 
     fn poll_scan(&self, backlog: &mut EncodedBacklog, mode: ScanMode, cx: &mut Context<'_>) -> Poll<Received<Scanned>> {
@@ -124,7 +124,7 @@ impl Transport for ClientStream {
         let decoded = self.outbound.wire.decode(&mut packet);
         if decoded.is_err() {
             // The violation is described from the start of the read buffer.
-            self.outbound.io.with_read_buf(|buf| *buf = packet);
+            self.outbound.io.with_read_dst(|buf| *buf = packet);
         }
         decoded
     }
@@ -225,17 +225,34 @@ fn poll_decode<D: Decoder<Error = DecodeFault>>(
             Ok(item) => Received::Item(item),
             Err(RecvError::Decoder(fault)) => Received::Invalid(fault),
             Err(RecvError::PeerGone(_)) => Received::Closed,
-            // ntex's own keep-alive is not used.
-            Err(RecvError::KeepAlive) => continue,
-            // Under write backpressure ntex stops reading by itself. Request more bytes, because a packet may be
-            // arriving.
-            Err(RecvError::WriteBackpressure) => match io.poll_read_ready(cx) {
-                Poll::Ready(Ok(Some(()))) => continue,
-                Poll::Ready(Ok(None) | Err(_)) => Received::Closed,
-                Poll::Pending => {
-                    std::task::ready!(io.poll_flush(cx, false)).map_or(Received::Closed, |()| Received::Flushed)
-                }
-            },
+            // ntex's own timers are not used.
+            Err(RecvError::Timeout) => continue,
+            Err(RecvError::WriteBackpressure) => return poll_decode_under_backpressure(io, decoder, cx),
         });
     }
+}
+
+/// ntex neither decodes nor reads under write backpressure, but a slow client's acknowledgements and pings must still
+/// be processed.
+#[cold]
+fn poll_decode_under_backpressure<D: Decoder<Error = DecodeFault>>(
+    io: &IoBoxed,
+    decoder: &D,
+    cx: &mut Context<'_>,
+) -> Poll<Received<D::Item>> {
+    loop {
+        match io.decode(decoder) {
+            Ok(Some(item)) => return Poll::Ready(Received::Item(item)),
+            Err(fault) => return Poll::Ready(Received::Invalid(fault)),
+            Ok(None) => {}
+        }
+
+        match io.poll_read_more(cx) {
+            Poll::Ready(Ok(Some(()))) => {}
+            Poll::Ready(Ok(None) | Err(_)) => return Poll::Ready(Received::Closed),
+            Poll::Pending => break,
+        }
+    }
+
+    io.poll_flush(cx, false).map(|flushed| flushed.map_or(Received::Closed, |()| Received::Flushed))
 }

@@ -56,16 +56,16 @@ impl Outbound {
 
     /// Returns the number of bytes in the write buffers on both sides of the TLS or WebSocket layer.
     fn buffered_bytes(&self) -> usize {
-        let behind = self.io.with_write_dst_buf(|pages| pages.len());
+        let behind = self.io.with_write_dst(|pages| pages.len());
         // Without TLS or WebSocket there is only one write buffer, which must not be counted twice.
-        let before = if self.has_filters { self.io.with_write_buf(|pages| pages.len()).unwrap_or(0) } else { 0 };
+        let before = if self.has_filters { self.io.with_write_src(|pages| pages.len()).unwrap_or(0) } else { 0 };
         before + behind
     }
 
     /// Returns true if more than `max` bytes of responses (packets other than PUBLISH) are unsent. No PUBLISH is
     /// written under backpressure, so all unsent bytes beyond the last PUBLISH count as responses.
     pub(crate) fn unsent_responses_exceed(&self, max: usize) -> bool {
-        if !self.io.is_wr_backpressure() || self.io.is_closed() {
+        if !self.io.is_wr_backpressure() || !self.io.is_active() {
             self.last_publish_bytes.set(0);
             return false;
         }
@@ -89,10 +89,10 @@ impl Outbound {
     #[cold]
     fn charge_unsent(&mut self, local: &LocalDelivery) -> ChargedBytes {
         // A single page has been shrunk to its contents. Several pages may each be nearly empty.
-        let page_count = self.io.with_write_dst_buf(|pages| pages.num_pages());
+        let page_count = self.io.with_write_dst(|pages| pages.num_pages());
         let mut bytes = self.buffered_bytes();
         if page_count > 1 {
-            bytes = bytes.max(page_count * self.io.cfg().write_page_size().capacity());
+            bytes = bytes.max(page_count * self.io.cfg().write_size().capacity());
         }
 
         if let Some((delivery, response_bytes)) = self.batch.partial_mut() {
@@ -122,7 +122,7 @@ impl Outbound {
     /// release of its claim.
     pub(crate) fn can_close_layers(&self, reason: DisconnectReason) -> bool {
         self.has_filters
-            && !self.io.is_closed()
+            && self.io.is_active()
             && self.gate.connection().is_none_or(|connection| connection.has_lease())
             && (reason.is_client_initiated() || self.unsent_bytes() == 0)
     }
@@ -152,16 +152,16 @@ impl Outbound {
 
         let mut packet = BytePages::default();
         let encoded = match protocol {
-            Protocol::V5 => translate::v5::encodable(outgoing, why).map(|item| self.wire.v5.encodev(item, &mut packet)),
+            Protocol::V5 => translate::v5::encodable(outgoing, why).map(|item| self.wire.v5.encode(item, &mut packet)),
             Protocol::V31 | Protocol::V311 => {
-                translate::v3::encodable(outgoing, protocol).map(|item| self.wire.v3.encodev(item, &mut packet))
+                translate::v3::encodable(outgoing, protocol).map(|item| self.wire.v3.encode(item, &mut packet))
             }
         };
         encoded.and_then(Result::ok).ok_or(PacketTooLarge)?;
         self.append(outgoing, &packet.freeze())
     }
 
-    /// Checks the size here, because the codec's own limit is a few bytes stricter than the client's.
+    /// Appends a packet, unless it exceeds the client's Maximum Packet Size.
     fn append(&mut self, outgoing: &Outgoing, packet: &[u8]) -> Result<(), PacketTooLarge> {
         if !self.fits(packet.len()) {
             return Err(PacketTooLarge);

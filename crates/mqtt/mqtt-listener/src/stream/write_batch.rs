@@ -96,13 +96,13 @@ impl WriteBatch {
 
     /// Continues a partial PUBLISH. If it remains partial, there is write backpressure, whose end wakes the connection.
     pub(super) fn resume(&mut self, io: &IoBoxed) {
-        // ntex also reports backpressure after a large write that the socket took completely.
+        // ntex reports backpressure until the connection polls the stream, even if the socket has taken everything.
         while let Some(partial) = &mut self.partial
-            && (!io.is_wr_backpressure() || io.with_write_dst_buf(|pages| pages.is_empty()))
+            && (!io.is_wr_backpressure() || io.with_write_dst(|pages| pages.is_empty()))
         {
             let rest = &partial.delivery.message.payload[partial.written..];
             let is_last = rest.len() <= CHUNK_BYTES;
-            let result = io.with_write_buf(|pages| {
+            let result = io.with_write_src(|pages| {
                 pages.extend_from_slice(&rest[..rest.len().min(CHUNK_BYTES)]);
                 if is_last {
                     pages.extend_from_slice(&partial.responses);
@@ -137,7 +137,7 @@ impl WriteBatch {
         }
 
         // This fails only if the socket is closed, which the read path reports.
-        drop(io.with_write_buf(|pages| {
+        drop(io.with_write_src(|pages| {
             pages.extend_from_slice(&self.packets);
             pages.extend_from_slice(tail);
         }));

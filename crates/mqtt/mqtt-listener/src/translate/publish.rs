@@ -252,7 +252,7 @@ mod tests {
 
             let properties = read.properties;
             assert_eq!(properties.subscription_ids, publish.delivery.subscription_ids);
-            assert_eq!(properties.message_expiry_interval, NonZeroU32::new(5));
+            assert_eq!(properties.message_expiry_interval, Some(5));
             assert_eq!(properties.user_properties.len(), 2);
             assert_eq!(properties.user_properties[1].1.len(), 300);
 

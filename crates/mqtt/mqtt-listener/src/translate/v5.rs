@@ -13,10 +13,7 @@ use rollcall_session::{
     RetainHandling, Subscribe, SubscribeResult, UnsubscribeResult,
 };
 use rollcall_types::{Message, MessageProperties, Protocol, QoS, Will};
-use std::{
-    num::{NonZeroU16, NonZeroU32},
-    sync::Arc,
-};
+use std::{num::NonZeroU16, sync::Arc};
 
 /// Converts a decoded packet. Returns `None` for a partial PUBLISH payload, which cannot occur because only complete
 /// packets are decoded.
@@ -45,7 +42,7 @@ pub(crate) fn packet(decoded: Decoded) -> Option<Packet> {
                 reason: disconnect.reason_code.into(),
                 session_expiry_s: disconnect.session_expiry_interval_secs,
             },
-            WirePacket::Auth(auth) => Packet::Auth(Box::new(self::auth(auth))),
+            WirePacket::Auth(auth) => Packet::Auth(Box::new(self::auth(*auth))),
             WirePacket::ConnectAck(_)
             | WirePacket::SubscribeAck(_)
             | WirePacket::UnsubscribeAck(_)
@@ -99,7 +96,7 @@ fn will(will: LastWill) -> Will {
             retain: will.retain,
             properties: MessageProperties {
                 utf8_payload: will.is_utf8_payload.unwrap_or(false),
-                expiry_s: will.message_expiry_interval.map(NonZeroU32::get),
+                expiry_s: will.message_expiry_interval,
                 content_type: will.content_type.map(|text| text.as_str().to_owned()),
                 response_topic: will.response_topic.map(|topic| topic.as_str().to_owned()),
                 correlation_data: will.correlation_data.map(|data| data.to_vec()),
@@ -121,7 +118,7 @@ fn publish(publish: WirePublish, payload: &Bytes) -> Publish {
             retain: publish.retain,
             properties: MessageProperties {
                 utf8_payload: properties.is_utf8_payload,
-                expiry_s: properties.message_expiry_interval.map(NonZeroU32::get),
+                expiry_s: properties.message_expiry_interval,
                 content_type: properties.content_type.map(|text| text.as_str().to_owned()),
                 response_topic: properties.response_topic.map(|topic| topic.as_str().to_owned()),
                 correlation_data: properties.correlation_data.map(|data| data.to_vec()),
@@ -195,7 +192,7 @@ pub(crate) fn encodable(outgoing: &Outgoing, reason_string: Option<ByteString>) 
                 .collect(),
         }),
         Outgoing::PingResp => WirePacket::PingResponse,
-        Outgoing::Auth(auth) => WirePacket::Auth(WireAuth {
+        Outgoing::Auth(auth) => WirePacket::Auth(Box::new(WireAuth {
             reason_code: match auth.purpose {
                 AuthPurpose::Success => AuthReasonCode::Success,
                 AuthPurpose::Continue => AuthReasonCode::ContinueAuth,
@@ -204,11 +201,11 @@ pub(crate) fn encodable(outgoing: &Outgoing, reason_string: Option<ByteString>) 
             auth_method: Some(ByteString::from(auth.method.as_str())),
             auth_data: non_empty_bytes(&auth.data),
             ..WireAuth::default()
-        }),
+        })),
         Outgoing::Disconnect { code, server_reference, .. } => {
             let code = DisconnectReasonCode::try_from(code.byte()).unwrap_or(DisconnectReasonCode::UnspecifiedError);
             let server_reference = server_reference.as_ref().map(|reference| ByteString::from(reference.as_ref()));
-            WirePacket::Disconnect(Disconnect { server_reference, reason_string, ..Disconnect::new(code) })
+            WirePacket::Disconnect(Box::new(Disconnect { server_reference, reason_string, ..Disconnect::new(code) }))
         }
     };
 

@@ -199,9 +199,10 @@ impl Gate {
             return IoTaskStatus::Io;
         }
         self.record_read();
-        let mut buf = ctx.get_read_buf();
-        buf.extend_from_slice(bytes);
-        ctx.update_read_status(buf, Ok(bytes.len()))
+        ctx.with_read_buf(|buf| {
+            buf.extend_from_slice(bytes);
+            Poll::Ready(Ok(bytes.len()))
+        })
     }
 
     /// Call it directly before each write. Returns false during a pause: the caller keeps its bytes, and polls

@@ -57,7 +57,7 @@ impl IoStream for GatedTcp {
     fn start(self, ctx: IoContext) -> Box<dyn Handle> {
         let socket = Rc::new(self.0);
         socket.gate.set_socket(Rc::<Socket>::downgrade(&socket));
-        ntex::rt::spawn(run_io_task(socket.clone(), ctx)).detach();
+        ntex_rt::spawn_detached(run_io_task(socket.clone(), ctx));
         Box::new(DirectWrite(socket))
     }
 }
@@ -74,45 +74,40 @@ impl Handle for DirectWrite {
     }
 }
 
-/// Why the I/O task ends.
-enum IoExit {
-    /// ntex has flushed the buffer and requests a graceful shutdown.
-    Shutdown,
-    /// The stream failed or must close immediately.
-    Terminate,
-}
-
 async fn run_io_task(socket: Rc<Socket>, ctx: IoContext) {
-    let mut reads = true;
-    let done = poll_fn(|cx| {
-        if reads && socket.poll_read(&ctx, cx).is_ready() {
-            reads = false;
-        }
+    let mut is_reading = true;
+    let readiness = poll_fn(|cx| {
+        is_reading = is_reading && socket.poll_read(&ctx, cx).is_pending();
         socket.poll_write(&ctx, cx)
     })
     .await;
 
     socket.gate.wait_until_close_allowed().await;
 
-    // ntex 3.14 (`poll_write_ready`) can report a graceful shutdown as a termination, so also check whether the
-    // connection's task requested a graceful close.
-    if matches!(done, IoExit::Shutdown) || socket.gate.lingers() {
+    // ntex also reports `Close` for a stream that has failed or was dropped, but then reading has ended first.
+    let has_shut_down = readiness == Readiness::Close && is_reading;
+    if has_shut_down || socket.gate.lingers() {
         socket.write(&ctx);
         socket.shutdown_write();
         // Boxed, because few sockets reach this point and the future would enlarge every idle task.
         let _ = Box::pin(timeout(LINGER_TIMEOUT, socket.discard_until_eof(&ctx))).await;
     }
 
-    ctx.stop(None);
+    ctx.stopped(None);
 }
 
 impl Socket {
     /// Reads available bytes. Returns `Ready` when reading has ended.
     fn poll_read(&self, ctx: &IoContext, cx: &mut Context<'_>) -> Poll<()> {
+        // A closing connection discards its input, so the WebSocket filter must not wait for the client's close frame.
+        if self.gate.lingers() {
+            ctx.with_read_buf(|_| Poll::Ready(Ok(0)));
+        }
+
         loop {
             match std::task::ready!(ctx.poll_read_ready(cx)) {
                 Readiness::Ready => {}
-                Readiness::Shutdown | Readiness::Terminate => return Poll::Ready(()),
+                Readiness::Close | Readiness::Terminate => return Poll::Ready(()),
             }
 
             if let Err(error) = std::task::ready!(self.tcp.poll_read_ready(cx)) {
@@ -178,22 +173,22 @@ impl Socket {
         received.map_or(outcome, Ok)
     }
 
-    fn poll_write(&self, ctx: &IoContext, cx: &mut Context<'_>) -> Poll<IoExit> {
+    /// Writes buffered bytes. Returns `Ready` when writing has ended, with `Terminate` after an error.
+    fn poll_write(&self, ctx: &IoContext, cx: &mut Context<'_>) -> Poll<Readiness> {
         loop {
-            match std::task::ready!(ctx.poll_write_ready(cx)) {
-                Readiness::Ready => {}
-                Readiness::Shutdown => return Poll::Ready(IoExit::Shutdown),
-                Readiness::Terminate => return Poll::Ready(IoExit::Terminate),
+            let readiness = std::task::ready!(ctx.poll_write_ready(cx));
+            if readiness != Readiness::Ready {
+                return Poll::Ready(readiness);
             }
 
             std::task::ready!(self.gate.poll_resumed(cx));
             if let Err(error) = std::task::ready!(self.tcp.poll_write_ready(cx)) {
                 ctx.stop(Some(error));
-                return Poll::Ready(IoExit::Terminate);
+                return Poll::Ready(Readiness::Terminate);
             }
 
             if self.write(ctx) == IoTaskStatus::Stop {
-                return Poll::Ready(IoExit::Terminate);
+                return Poll::Ready(Readiness::Terminate);
             }
         }
     }
@@ -206,18 +201,14 @@ impl Socket {
         ctx.update_write_status(written)
     }
 
-    fn write_buffer(&self, ctx: &IoContext) -> io::Result<bool> {
-        ctx.with_write_buf(|pages| self.write_pages(pages))
+    fn write_buffer(&self, ctx: &IoContext) -> io::Result<usize> {
+        ctx.with_write_dst(|pages| self.write_pages(pages))
     }
 
-    /// Writes until the socket would block. Returns true if any bytes were written.
-    fn write_pages(&self, pages: &mut BytePages) -> io::Result<bool> {
-        let mut written = false;
+    /// Writes until the socket would block. Returns the number of bytes written.
+    fn write_pages(&self, pages: &mut BytePages) -> io::Result<usize> {
+        let mut written = 0;
         while let Some(mut page) = pages.take() {
-            if page.is_empty() {
-                continue;
-            }
-
             let sent = match self.gate.may_write() {
                 Ok(true) => self.tcp.try_write(page.as_ref()),
                 Ok(false) => {
@@ -231,7 +222,7 @@ impl Socket {
 
             match sent {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(_) => written = true,
+                Ok(bytes) => written += bytes,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.wait_for_client(pages);
                     return Ok(written);

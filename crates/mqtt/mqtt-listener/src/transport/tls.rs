@@ -1,7 +1,7 @@
 //! A rustls-based TLS filter for ntex.
 //!
-//! ntex's own TLS filter drops the alert of a failed handshake, so the client never learns why it was rejected (RFC
-//! 8446, 6.2). This filter sends every record that rustls produces before the connection closes.
+//! Unlike ntex's own, it limits the size of records as the ClientHello requests, and reports how far a failed handshake
+//! got. It sends every record that rustls produces, such as an alert (RFC 8446, 6.2), before the connection closes.
 
 use ntex::{
     io::{Filter, FilterBuf, FilterLayer, Io, Layer},
@@ -42,7 +42,7 @@ pub(crate) fn add_filter<F: Filter>(
     record_bytes_max: usize,
 ) -> Result<Io<Layer<TlsFilter, F>>, rustls::Error> {
     let mut session = ServerConnection::new(config)?;
-    session.set_buffer_limit(Some(io.cfg().write_page_size().capacity()));
+    session.set_buffer_limit(Some(io.cfg().write_size().capacity()));
     Ok(io.add_filter(TlsFilter {
         session: RefCell::new(session),
         handshake_error: RefCell::new(None),

@@ -28,16 +28,12 @@ const NAME: &[u8] = b"MQTT";
 pub(crate) struct ConnectFrame {
     pub(crate) protocol: Protocol,
     pub(crate) is_bridge: bool,
-    /// If the will's Message Expiry Interval is 0, the number of packet bytes after that value. See
-    /// [`properties::check`].
-    pub(crate) bytes_after_zero_expiry: Option<usize>,
 }
 
 /// The values collected while a CONNECT is validated.
 struct ConnectFields {
     flags: u8,
     has_client_id: bool,
-    bytes_after_zero_expiry: Option<usize>,
 }
 
 impl ConnectFrame {
@@ -45,15 +41,14 @@ impl ConnectFrame {
     pub(crate) fn parse(body: &[u8], name_policy: NamePolicy) -> Result<Self, DecodeFault> {
         let mut cursor = Cursor::new(body);
         let (protocol, is_bridge) = read_version(&mut cursor)?;
-        let ConnectFields { flags, has_client_id, bytes_after_zero_expiry } =
-            check_fields(&mut cursor, protocol, name_policy)
-                .map_err(|violation| violation.into_decode_fault(protocol))?;
+        let ConnectFields { flags, has_client_id } = check_fields(&mut cursor, protocol, name_policy)
+            .map_err(|violation| violation.into_decode_fault(protocol))?;
         // Before MQTT 5, an empty client id requires Clean Session (MQTT-3.1.3-8 in 3.1.1).
         if !has_client_id && flags & CLEAN_SESSION == 0 && protocol != Protocol::V5 {
             return Err(DecodeFault::EmptyClientId(protocol)); // the codec would reject it without a specific error
         }
 
-        Ok(ConnectFrame { protocol, is_bridge, bytes_after_zero_expiry })
+        Ok(ConnectFrame { protocol, is_bridge })
     }
 }
 
@@ -107,10 +102,9 @@ fn check_fields(cursor: &mut Cursor<'_>, protocol: Protocol, name_policy: NamePo
         return Err(Violation::ClientId);
     }
 
-    let mut bytes_after_zero_expiry = None;
     if flags & WILL != 0 {
         if protocol == Protocol::V5 {
-            bytes_after_zero_expiry = properties::check(cursor, PropertyContext::Will)?;
+            properties::check(cursor, PropertyContext::Will)?;
         }
         name_policy.read(cursor)?; // topic
         cursor.binary()?; // payload
@@ -125,7 +119,7 @@ fn check_fields(cursor: &mut Cursor<'_>, protocol: Protocol, name_policy: NamePo
         cursor.binary().map_err(|_| Violation::CloseSilently)?;
     }
 
-    let fields = ConnectFields { flags, has_client_id: !client_id.is_empty(), bytes_after_zero_expiry };
+    let fields = ConnectFields { flags, has_client_id: !client_id.is_empty() };
     if cursor.is_empty() { Ok(fields) } else { Err(Violation::Malformed) }
 }
 

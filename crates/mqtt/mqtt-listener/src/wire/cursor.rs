@@ -17,15 +17,6 @@ impl<'a> Cursor<'a> {
         self.0.is_empty()
     }
 
-    /// Returns the number of unread bytes.
-    pub(crate) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    pub(crate) fn starts_with(&self, bytes: &[u8]) -> bool {
-        self.0.starts_with(bytes)
-    }
-
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], InvalidField> {
         let (taken, rest) = self.0.split_at_checked(len).ok_or(InvalidField)?;
         self.0 = rest;

@@ -7,7 +7,7 @@ use ntex::util::{BytePages, BytesMut};
 use ntex_mqtt::{v3, v5};
 use rollcall_session::{DecodeFault, Packet};
 use rollcall_test_fuzzing::{Choices, Effort, Plan, Target, run, search, shape};
-use rollcall_types::Protocol;
+use rollcall_types::{Protocol, check_topic_filter, check_topic_name};
 
 const PACKET_BYTES_MAX: u32 = 400;
 const INPUT_BYTES_MAX: usize = 1_000;
@@ -139,7 +139,11 @@ impl Terms {
         let connected = CONNECTS.into_iter().find(|(version, _)| Some(*version) == spoken);
         let again = Terms { connected, ..*self }.wire();
         again.is_bridge.set(is_bridge);
-        let bytes = encoded(taken, protocol).ok_or_else(|| format!("{packet:?} cannot be encoded"))?;
+        let bytes = match encoded(taken, protocol) {
+            Some(bytes) => bytes,
+            None if has_invalid_topic(packet) => return Ok(()),
+            None => return Err(format!("{packet:?} cannot be encoded")),
+        };
 
         // A form that is longer than the one that came may be too long; it is not ours to send.
         if bytes.len() > PACKET_BYTES_MAX as usize {
@@ -169,6 +173,18 @@ fn fits(fault: DecodeFault, protocol: Option<Protocol>) -> Result<(), String> {
     }
 }
 
+/// The session rejects such a packet with a specific code, so it is decoded. The codec refuses to encode it.
+fn has_invalid_topic(packet: &Packet) -> bool {
+    match packet {
+        Packet::Connect(connect) => {
+            connect.will.as_ref().is_some_and(|will| check_topic_name(&will.message.topic).is_err())
+        }
+        Packet::Subscribe(subscribe) => subscribe.filters.iter().any(|one| check_topic_filter(&one.filter).is_err()),
+        Packet::Unsubscribe { filters, .. } => filters.iter().any(|filter| check_topic_filter(filter).is_err()),
+        _ => false,
+    }
+}
+
 /// What the codec makes of a packet that it has read.
 fn encoded(bytes: &[u8], protocol: Option<Protocol>) -> Option<Vec<u8>> {
     let mut src = BytesMut::copy_from_slice(bytes);
@@ -184,7 +200,7 @@ fn encoded(bytes: &[u8], protocol: Option<Protocol>) -> Option<Vec<u8>> {
             v5::codec::Decoded::Publish(publish, payload, _) => v5::codec::Encoded::Publish(publish, Some(payload)),
             v5::codec::Decoded::PayloadChunk(..) => return None,
         };
-        codec.encodev(item, &mut out).ok()?;
+        codec.encode(item, &mut out).ok()?;
     } else {
         let codec = v3::codec::Codec::new();
         let item = match codec.decode(&mut src).ok()?? {
@@ -192,7 +208,7 @@ fn encoded(bytes: &[u8], protocol: Option<Protocol>) -> Option<Vec<u8>> {
             v3::codec::Decoded::Publish(publish, payload, _) => v3::codec::Encoded::Publish(publish, Some(payload)),
             v3::codec::Decoded::PayloadChunk(..) => return None,
         };
-        codec.encodev(item, &mut out).ok()?;
+        codec.encode(item, &mut out).ok()?;
     }
 
     Some(out.freeze().to_vec())

@@ -114,7 +114,7 @@ impl WireCodec {
         self.is_bridge.set(connect.is_bridge);
 
         match connect.protocol {
-            Protocol::V5 => self.decode_v5(frame, src, connect.bytes_after_zero_expiry),
+            Protocol::V5 => self.decode_v5(frame, src),
             Protocol::V311 if !connect.is_bridge => self.decode_v3(frame, src, Protocol::V311),
             // ntex-mqtt rejects the protocol name of MQTT 3.1 and the protocol level of a bridge. The rest of the
             // format is that of 3.1.1, so decode a copy that is rewritten as plain 3.1.1.
@@ -143,23 +143,8 @@ impl WireCodec {
         Ok(Some(if self.is_bridge.get() { bridge::adapt(packet) } else { packet }))
     }
 
-    /// Decodes the MQTT 5 packet at the start of `src`. It is malformed unless the codec consumes exactly `frame`. If
-    /// the packet has a Message Expiry Interval of 0, `bytes_after_zero_expiry` is the number of packet bytes that
-    /// follow that value.
-    fn decode_v5(
-        &self,
-        frame: &Frame,
-        src: &mut BytesMut,
-        bytes_after_zero_expiry: Option<usize>,
-    ) -> Result<Option<Packet>, DecodeFault> {
-        // The codec rejects a Message Expiry Interval of 0, so change it to 1 here and back to 0 after decoding.
-        if let Some(bytes_after) = bytes_after_zero_expiry
-            && let Some(last_byte_offset) = frame.len().checked_sub(bytes_after + 1)
-            && let Some(last_expiry_byte) = src.get_mut(last_byte_offset)
-        {
-            *last_expiry_byte = 1;
-        }
-
+    /// Decodes the MQTT 5 packet at the start of `src`. It is malformed unless the codec consumes exactly `frame`.
+    fn decode_v5(&self, frame: &Frame, src: &mut BytesMut) -> Result<Option<Packet>, DecodeFault> {
         let bytes_after_frame = src.len() - frame.len();
         let decoded = self.v5.decode(src).map_err(|_| self.malformed())?.ok_or_else(|| self.malformed())?;
         if src.len() != bytes_after_frame {
@@ -175,14 +160,7 @@ impl WireCodec {
             }
         }
 
-        let mut packet = translate::v5::packet(decoded).ok_or_else(|| self.malformed())?;
-        if bytes_after_zero_expiry.is_some()
-            && let Some(message) = packet.message_mut()
-        {
-            message.properties.expiry_s = Some(0);
-        }
-
-        Ok(Some(packet))
+        translate::v5::packet(decoded).map(Some).ok_or_else(|| self.malformed())
     }
 }
 
@@ -255,9 +233,9 @@ impl WireCodec {
         }
 
         let first_byte = src.first().copied().unwrap_or(0);
-        let bytes_after_zero_expiry = strict::check(first_byte, frame.body(src), protocol, self.name_policy)?;
+        strict::check(first_byte, frame.body(src), protocol, self.name_policy)?;
         match protocol {
-            Protocol::V5 => self.decode_v5(&frame, src, bytes_after_zero_expiry),
+            Protocol::V5 => self.decode_v5(&frame, src),
             Protocol::V31 | Protocol::V311 => self.decode_v3(&frame, src, protocol),
         }
     }

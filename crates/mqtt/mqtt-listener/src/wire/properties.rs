@@ -39,11 +39,25 @@ enum ValueType {
     StringPair,
 }
 
-const MESSAGE_EXPIRY: u8 = 0x02;
-const AUTHENTICATION_METHOD: u8 = 0x15;
+pub(crate) const AUTHENTICATION_METHOD: u8 = 0x15;
 const AUTHENTICATION_DATA: u8 = 0x16;
+pub(crate) const TOPIC_ALIAS: u8 = 0x23;
 /// All property identifiers are below this value, so a `u64` bit set can track them.
 const IDENTIFIER_LIMIT: u8 = 64;
+
+/// The identifiers that occur in a property block, except for User Property.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Identifiers(u64);
+
+impl Identifiers {
+    pub(crate) fn contains(self, identifier: u8) -> bool {
+        self.0 & Identifiers::bit(identifier) != 0
+    }
+
+    fn bit(identifier: u8) -> u64 {
+        1 << (identifier % IDENTIFIER_LIMIT)
+    }
+}
 
 /// Returns a property's type and the packets in which a client may send it (MQTT 5.0, table 2-4).
 fn property_rule(identifier: u8) -> Option<(ValueType, &'static [PropertyContext])> {
@@ -51,10 +65,10 @@ fn property_rule(identifier: u8) -> Option<(ValueType, &'static [PropertyContext
 
     Some(match identifier {
         0x01 => (ValueType::Boolean, &[Publish, Will]), // Payload Format Indicator
-        MESSAGE_EXPIRY => (ValueType::U32, &[Publish, Will]),
-        0x03 => (ValueType::Text, &[Publish, Will]),      // Content Type
+        0x02 => (ValueType::U32, &[Publish, Will]),     // Message Expiry Interval
+        0x03 => (ValueType::Text, &[Publish, Will]),    // Content Type
         0x08 => (ValueType::TopicName, &[Publish, Will]), // Response Topic
-        0x09 => (ValueType::Binary, &[Publish, Will]),    // Correlation Data
+        0x09 => (ValueType::Binary, &[Publish, Will]),  // Correlation Data
         // Subscription Identifier. Only a server may send it in PUBLISH (MQTT-3.3.4-6).
         0x0B => (ValueType::NonZeroVarint, &[Subscribe]),
         0x11 => (ValueType::U32, &[Connect, Disconnect]), // Session Expiry Interval
@@ -65,8 +79,7 @@ fn property_rule(identifier: u8) -> Option<(ValueType, &'static [PropertyContext
         0x1F => (ValueType::Text, &[Ack, Disconnect, Auth]), // Reason String
         0x21 => (ValueType::NonZeroU16, &[Connect]),     // Receive Maximum
         0x22 => (ValueType::U16, &[Connect]),            // Topic Alias Maximum
-        // Topic Alias. The session rejects alias 0 with a specific reason code.
-        0x23 => (ValueType::U16, &[Publish]),
+        TOPIC_ALIAS => (ValueType::U16, &[Publish]),
         // User Property
         0x26 => (ValueType::StringPair, &[Connect, Will, Publish, Ack, Subscribe, Unsubscribe, Disconnect, Auth]),
         0x27 => (ValueType::NonZeroU32, &[Connect]), // Maximum Packet Size
@@ -80,46 +93,34 @@ fn property_rule(identifier: u8) -> Option<(ValueType, &'static [PropertyContext
     })
 }
 
-/// Consumes and validates a property block, including its length prefix. A Message Expiry Interval of 0 is valid, but
-/// the codec rejects it. If the block contains that value, returns the number of packet bytes that follow the value.
-/// `WireCodec::decode_v5` uses this number to find the value and replace it before the codec runs.
-pub(crate) fn check(cursor: &mut Cursor<'_>, context: PropertyContext) -> CheckResult<Option<usize>> {
+/// Consumes and validates a property block, including its length prefix.
+pub(crate) fn check(cursor: &mut Cursor<'_>, context: PropertyContext) -> CheckResult<Identifiers> {
     let mut block = Cursor::new(cursor.properties()?);
-    let mut seen_identifiers = 0_u64;
-    let mut bytes_after_zero_expiry = None;
+    let mut seen = Identifiers::default();
     while !block.is_empty() {
         let identifier = block.byte()?;
         let (value_type, allowed_contexts) = property_rule(identifier).ok_or(Violation::Malformed)?;
-        let starts_with_u32_zero = block.starts_with(&[0; 4]);
         check_value(&mut block, value_type)?;
-
-        if identifier == MESSAGE_EXPIRY && starts_with_u32_zero {
-            // Count the remaining properties and the part of the packet that follows the property block.
-            bytes_after_zero_expiry = Some(block.len() + cursor.len());
-        }
 
         if !allowed_contexts.contains(&context) {
             return Err(misplaced_property_error(context));
         }
 
-        // Only User Property may appear more than once. `seen_identifiers` has one bit per identifier.
+        // Only User Property may appear more than once.
         if !matches!(value_type, ValueType::StringPair) {
-            let bit = 1_u64 << (identifier % IDENTIFIER_LIMIT);
-            if seen_identifiers & bit != 0 {
+            if seen.contains(identifier) {
                 return Err(Violation::Protocol);
             }
-            seen_identifiers |= bit;
+            seen.0 |= Identifiers::bit(identifier);
         }
     }
 
-    let has = |identifier: u8| seen_identifiers & (1 << identifier) != 0;
-
     // Authentication data requires a method (MQTT 5.0, 3.1.2.11.10).
-    if has(AUTHENTICATION_DATA) && !has(AUTHENTICATION_METHOD) {
+    if seen.contains(AUTHENTICATION_DATA) && !seen.contains(AUTHENTICATION_METHOD) {
         return Err(Violation::Protocol);
     }
 
-    Ok(bytes_after_zero_expiry)
+    Ok(seen)
 }
 
 /// Returns the error for a property that is not permitted in this packet. MQTT 5.0, 2.2.2.2 calls that malformed. Other

@@ -1,11 +1,11 @@
 //! Validates each frame completely before it is decoded, so that errors get the reason code that the specification
-//! defines. ntex-mqtt 8.2.1 accepts some invalid packets and rejects others without a specific error.
+//! defines. ntex-mqtt accepts some invalid packets, and reports most protocol errors as malformed packets.
 //!
 //! Specification references are to MQTT 5.0 unless stated otherwise.
 
 use super::{
     cursor::{Cursor, NamePolicy},
-    properties::{self, PropertyContext},
+    properties::{self, AUTHENTICATION_METHOD, PropertyContext, TOPIC_ALIAS},
     violation::{CheckResult, Violation},
 };
 use rollcall_session::DecodeFault;
@@ -34,25 +34,17 @@ const RETAIN_HANDLING: u8 = 0x30;
 const NO_LOCAL: u8 = 0x04;
 const MAXIMUM_QOS: u8 = 0x03;
 
-/// Validates the body of a packet other than CONNECT. For a PUBLISH with a Message Expiry Interval of 0, returns the
-/// number of packet bytes after that value; see [`properties::check`].
+/// Validates the body of a packet other than CONNECT.
 pub(crate) fn check(
     first_byte: u8,
     body: &[u8],
     protocol: Protocol,
     name_policy: NamePolicy,
-) -> Result<Option<usize>, DecodeFault> {
+) -> Result<(), DecodeFault> {
     check_packet(first_byte, body, protocol, name_policy).map_err(|violation| violation.into_decode_fault(protocol))
 }
 
-/// Validates a packet by its type. Returns `Some` only for a PUBLISH with a Message Expiry Interval of 0: the number of
-/// packet bytes after that value.
-fn check_packet(
-    first_byte: u8,
-    body: &[u8],
-    protocol: Protocol,
-    name_policy: NamePolicy,
-) -> CheckResult<Option<usize>> {
+fn check_packet(first_byte: u8, body: &[u8], protocol: Protocol, name_policy: NamePolicy) -> CheckResult<()> {
     let packet_type = first_byte >> 4;
     let flags = first_byte & 0x0F;
     let mut cursor = Cursor::new(body);
@@ -80,18 +72,11 @@ fn check_packet(
         _ => return Err(Violation::Malformed), // CONNECT with flags, and AUTH in MQTT 3
     }
 
-    check_no_trailing_bytes(cursor)?;
-    Ok(None)
+    check_no_trailing_bytes(cursor)
 }
 
-/// Validates a PUBLISH up to its payload. If its Message Expiry Interval is 0, returns the number of packet bytes after
-/// that value.
-fn check_publish(
-    cursor: &mut Cursor<'_>,
-    flags: u8,
-    protocol: Protocol,
-    name_policy: NamePolicy,
-) -> CheckResult<Option<usize>> {
+/// Validates a PUBLISH up to its payload.
+fn check_publish(cursor: &mut Cursor<'_>, flags: u8, protocol: Protocol, name_policy: NamePolicy) -> CheckResult<()> {
     let qos = (flags >> 1) & 0x03;
     let is_duplicate = flags & DUP != 0;
     if qos == 3 || (is_duplicate && qos == 0) {
@@ -119,7 +104,14 @@ fn check_publish(
         check_packet_id(cursor)?;
     }
 
-    if protocol == Protocol::V5 { properties::check(cursor, PropertyContext::Publish) } else { Ok(None) }
+    if protocol == Protocol::V5 {
+        let properties = properties::check(cursor, PropertyContext::Publish)?;
+        if topic.is_empty() && !properties.contains(TOPIC_ALIAS) {
+            return Err(Violation::Protocol); // 3.3.2.1
+        }
+    }
+
+    Ok(())
 }
 
 /// Validates a PUBACK, PUBREC, PUBREL or PUBCOMP. In MQTT 5, the reason code and the properties are optional (3.4.2.1,
@@ -233,7 +225,8 @@ fn check_auth(cursor: &mut Cursor<'_>) -> CheckResult<()> {
         return Err(Violation::Protocol);
     }
 
-    properties::check(cursor, PropertyContext::Auth).map(drop)
+    let properties = properties::check(cursor, PropertyContext::Auth)?;
+    if properties.contains(AUTHENTICATION_METHOD) { Ok(()) } else { Err(Violation::Protocol) }
 }
 
 /// A packet identifier must not be 0 (MQTT-2.2.1-3).

@@ -59,8 +59,10 @@ fn a_bridge_gets_no_echo_and_its_messages_are_marked() {
 
         assert_eq!([subscribe.filters[0].no_local, subscribe.filters[0].retain_as_published], [is_bridge; 2]);
 
-        let mut publish = after(&bytes, b"\x30\x03\x00\x01t").unwrap().unwrap();
-        assert_eq!(publish.message_mut().unwrap().properties.user.len(), usize::from(is_bridge));
+        let Ok(Some(Packet::Publish(publish))) = after(&bytes, b"\x30\x03\x00\x01t") else {
+            panic!("expected PUBLISH")
+        };
+        assert_eq!(publish.message.properties.user.len(), usize::from(is_bridge));
     }
 }
 
@@ -335,6 +337,8 @@ fn each_rule_of_mqtt_5_has_its_code() {
         (b"\xe0\x01\x8e", DecodeFault::NotMqtt, "a code of servers: the client is leaving"),
         (b"\xf0\x00", forbidden, "AUTH without a method"),
         (b"\xf0\x01\x18", forbidden, "AUTH without a method"),
+        (b"\xf0\x02\x18\x00", forbidden, "AUTH with properties, but without a method"),
+        (b"\x30\x03\x00\x00\x00", forbidden, "MQTT 5.0, 3.3.2.1: neither a topic nor an alias"),
         (b"\xf1\x00", malformed, "flags"),
     ] {
         assert_eq!(after(V5, bytes), Err(fault), "{rule}: {bytes:02x?}");

@@ -46,7 +46,7 @@ impl Handle for NoDirectWrite {}
 
 impl IoStream for QuicStream {
     fn start(self, ctx: IoContext) -> Box<dyn Handle> {
-        ntex::rt::spawn(self.run(ctx)).detach();
+        ntex_rt::spawn_detached(self.run(ctx));
         Box::new(NoDirectWrite)
     }
 }
@@ -80,10 +80,10 @@ impl QuicStream {
         self.gate.wait_until_close_allowed().await;
         if self.gate.lingers() {
             // Like the last write to a TCP socket, this takes only what fits.
-            let _written = poll_fn(|cx| Poll::Ready(ctx.with_write_buf(|pages| self.write_pages(pages, cx)))).await;
+            let _written = poll_fn(|cx| Poll::Ready(ctx.with_write_dst(|pages| self.write_pages(pages, cx)))).await;
         }
 
-        ctx.stop(None);
+        ctx.stopped(None);
         Box::pin(self.close()).await;
     }
 
@@ -136,7 +136,7 @@ impl QuicStream {
         while ready!(ctx.poll_write_ready(cx)) == Readiness::Ready {
             ready!(self.gate.poll_resumed(cx));
 
-            let written = ctx.with_write_buf(|pages| self.write_pages(pages, cx));
+            let written = ctx.with_write_dst(|pages| self.write_pages(pages, cx));
             let is_blocked = written.as_ref().is_ok_and(|(_, is_blocked)| *is_blocked);
             if written.is_err() {
                 // The client's last packets, such as DISCONNECT, may have arrived together with its close.
@@ -144,7 +144,7 @@ impl QuicStream {
                     .all(|_| matches!(self.read(ctx, cx), Poll::Ready(IoTaskStatus::Io | IoTaskStatus::Pause)));
             }
 
-            if ctx.update_write_status(written.map(|(has_written, _)| has_written)) == IoTaskStatus::Stop {
+            if ctx.update_write_status(written.map(|(bytes, _)| bytes)) == IoTaskStatus::Stop {
                 break;
             }
             if is_blocked && ctx.poll_write_ready(cx) == Poll::Ready(Readiness::Ready) {
@@ -165,32 +165,28 @@ impl QuicStream {
         }
     }
 
-    /// Returns whether any bytes were written, and whether the stream is blocked.
-    fn write_pages(&mut self, pages: &mut BytePages, cx: &mut Context<'_>) -> io::Result<(bool, bool)> {
-        let mut has_written = false;
+    /// Returns the number of bytes written, and whether the stream is blocked.
+    fn write_pages(&mut self, pages: &mut BytePages, cx: &mut Context<'_>) -> io::Result<(usize, bool)> {
+        let mut written = 0;
         while let Some(mut page) = pages.take() {
-            if page.is_empty() {
-                continue;
-            }
-
             if !self.gate.may_write()? {
                 pages.prepend(page);
-                return Ok((has_written, false));
+                return Ok((written, false));
             }
 
             let sent = Pin::new(&mut self.send).poll_write(cx, page.as_ref())?;
             if let Poll::Ready(bytes) = sent {
                 page.advance_to(bytes);
-                has_written = true;
+                written += bytes;
             }
 
             pages.prepend(page);
             if sent.is_pending() {
                 self.resize_send_window();
-                return Ok((has_written, true));
+                return Ok((written, true));
             }
         }
 
-        Ok((has_written, false))
+        Ok((written, false))
     }
 }
