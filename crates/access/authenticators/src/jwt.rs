@@ -5,13 +5,12 @@
 
 use crate::{ClaimRules, FetchedKeys, TokenField, VerifyingKeys, claims::EXPIRED};
 use async_trait::async_trait;
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{Header, decode_header};
 use rollcall_contracts::{
     Account, AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, Credential,
     PresentedCredentials,
 };
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::{
     fmt,
     sync::Arc,
@@ -92,7 +91,9 @@ impl Authenticator for Jwt {
         }
 
         let Ok(header) = decode_header(token) else { return Ok(presented.refuse("the token's header is invalid")) };
-        if has_critical_extensions(token) {
+
+        // No extension is supported (RFC 7515, 4.1.11).
+        if header.crit.is_some() {
             return Ok(presented.refuse("the token's header lists critical extensions"));
         }
 
@@ -135,13 +136,6 @@ impl Authenticator for Jwt {
             KeySource::Fetched(fetched) => fetched.health(),
         }
     }
-}
-
-/// Returns true if the header is invalid or lists critical extensions (RFC 7515, 4.1.11). No extensions are supported.
-pub(crate) fn has_critical_extensions(token: &str) -> bool {
-    let header = token.split('.').next().unwrap_or_default();
-    let header = URL_SAFE_NO_PAD.decode(header).unwrap_or_default();
-    serde_json::from_slice::<Map<String, Value>>(&header).map_or(true, |header| header.contains_key("crit"))
 }
 
 /// Returns true if the text has three base64url parts and the first starts like a JSON object.

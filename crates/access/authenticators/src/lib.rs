@@ -21,6 +21,7 @@ mod jwt;
 mod oidc;
 mod outbound;
 mod postgres;
+mod signature;
 mod template;
 mod verifying_keys;
 mod x509;

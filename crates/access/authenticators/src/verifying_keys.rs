@@ -1,15 +1,15 @@
 //! The keys that verify JWT signatures: an HMAC secret, a PEM public key or a JSON Web Key Set (RFC 7517). The key
 //! determines the allowed algorithms; the token never does.
 
-use crate::SetupError;
+use crate::{SetupError, signature};
 use base64::{
     Engine,
     alphabet::{STANDARD, URL_SAFE},
-    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
+    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig, general_purpose::URL_SAFE_NO_PAD},
 };
 use jsonwebtoken::{
-    Algorithm, DecodingKey, Validation, decode,
-    jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, PublicKeyUse},
+    Algorithm, DecodingKey,
+    jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse},
 };
 use rollcall_text_files::Pem;
 use serde_json::{Map, Value};
@@ -77,7 +77,8 @@ impl VerifyingKeys {
             )));
         }
 
-        Ok(VerifyingKeys::single(DecodingKey::from_secret(&secret), HMAC))
+        let key = DecodingKey::from_secret(&secret).map_err(|error| SetupError::new(error.to_string()))?;
+        Ok(VerifyingKeys::single(key, HMAC))
     }
 
     /// Parses a PEM public key: RSA for RS256 to PS512, P-256 or P-384 for ES256 or ES384, or Ed25519 for EdDSA.
@@ -125,7 +126,8 @@ impl VerifyingKeys {
         self.keys.iter().any(|key| key.matches(key_id, algorithm))
     }
 
-    /// Returns the token's claims if one of the keys verifies its signature.
+    /// Returns the token's claims if one of the keys verifies its signature. The caller validates the header and the
+    /// claims.
     pub(crate) fn verify(&self, token: &str, key_id: Option<&str>, algorithm: Algorithm) -> Option<Map<String, Value>> {
         self.verify_with_tag(token, key_id, algorithm).map(|(claims, _)| claims)
     }
@@ -145,16 +147,15 @@ impl VerifyingKeys {
         key_id: Option<&str>,
         algorithm: Algorithm,
     ) -> Option<(Map<String, Value>, u64)> {
-        // Verify only the signature. The `claims` module validates the token's contents, such as its expiry and user
-        // name.
-        let mut signature = Validation::new(algorithm);
-        signature.required_spec_claims.clear();
-        signature.validate_exp = false;
-        signature.validate_nbf = false;
-        signature.validate_aud = false;
+        let (message, encoded_signature) = token.rsplit_once('.')?;
+        let signature = URL_SAFE_NO_PAD.decode(encoded_signature).ok()?;
 
         let mut fitting = self.keys.iter().filter(|key| key.matches(key_id, algorithm));
-        fitting.find_map(|key| Some((decode(token, &key.key, &signature).ok()?.claims, key.tag)))
+        let signer = fitting.find(|key| signature::is_valid(&key.key, algorithm, message.as_bytes(), &signature))?;
+
+        let (_header, encoded_claims) = message.split_once('.')?;
+        let claims = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(encoded_claims).ok()?).ok()?;
+        Some((claims, signer.tag))
     }
 }
 
@@ -183,35 +184,17 @@ fn parse_jwk(json: &Value) -> Option<VerifyingKey> {
         },
         AlgorithmParameters::OctetKeyPair(_) => ED,
         AlgorithmParameters::OctetKey(_) => HMAC,
+        _ => return None,
     };
 
     let algorithms = match jwk.common.key_algorithm {
         None => able.to_vec(),
-        Some(only) => vec![able.iter().copied().find(|one| Some(*one) == signature_algorithm(only))?],
+        Some(only) => vec![Algorithm::try_from(only).ok().filter(|only| able.contains(only))?],
     };
 
     let key = DecodingKey::from_jwk(&jwk).ok()?;
     let tag = BuildHasherDefault::<DefaultHasher>::default().hash_one(&jwk.algorithm);
     Some(VerifyingKey { id: jwk.common.key_id, tag, key, algorithms })
-}
-
-/// Returns `None` for an encryption algorithm.
-fn signature_algorithm(of_key: KeyAlgorithm) -> Option<Algorithm> {
-    Some(match of_key {
-        KeyAlgorithm::HS256 => Algorithm::HS256,
-        KeyAlgorithm::HS384 => Algorithm::HS384,
-        KeyAlgorithm::HS512 => Algorithm::HS512,
-        KeyAlgorithm::ES256 => Algorithm::ES256,
-        KeyAlgorithm::ES384 => Algorithm::ES384,
-        KeyAlgorithm::RS384 => Algorithm::RS384,
-        KeyAlgorithm::RS512 => Algorithm::RS512,
-        KeyAlgorithm::PS256 => Algorithm::PS256,
-        KeyAlgorithm::PS384 => Algorithm::PS384,
-        KeyAlgorithm::PS512 => Algorithm::PS512,
-        KeyAlgorithm::EdDSA => Algorithm::EdDSA,
-        KeyAlgorithm::RS256 => Algorithm::RS256,
-        _ => return None,
-    })
 }
 
 fn decode_base64(text: &str) -> Option<Vec<u8>> {

@@ -4,7 +4,7 @@ use super::{
     errors::{denied, one_line},
     rules::{ClaimSources, Selection, select},
 };
-use crate::{claims::numeric_date, jwt::has_critical_extensions};
+use crate::claims::numeric_date;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, Header, decode_header};
 use rollcall_cluster::SignIn;
@@ -41,8 +41,9 @@ pub(super) fn shown(claims: &Claims, path: &str) -> String {
 
 /// Rejects HMAC, because anyone could sign with a secret from a published key set.
 pub(super) fn header(jwt: &str) -> Result<Header, SignInError> {
-    let algorithm = shown(&part(jwt, 0)?, "alg");
-    if has_critical_extensions(jwt) {
+    let fields = part(jwt, 0)?;
+    let algorithm = shown(&fields, "alg");
+    if fields.contains_key("crit") {
         return Err(denied("bad_token", "the token's header lists critical extensions"));
     }
 

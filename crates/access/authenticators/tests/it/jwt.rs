@@ -1,11 +1,10 @@
 //! Tokens in CONNECT, with keys of every kind.
 
 use crate::{
-    keys::{SECRET, Signer, every_kind, now_s},
+    keys::{SECRET, Signer, every_kind, now_s, sign},
     presented,
 };
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use jsonwebtoken::Algorithm;
+use jsonwebtoken::{Algorithm, EncodingKey};
 use rollcall_authenticators::{ClaimRules, Jwt, KeySource, TokenField, VerifyingKeys};
 use rollcall_contracts::{AuthenticationResult, Authenticator};
 use serde_json::{Value, json};
@@ -53,8 +52,8 @@ async fn every_algorithm_is_verified_with_the_key_of_its_signer_and_no_other() {
 async fn a_public_key_is_not_accepted_as_an_hmac_secret() {
     let rsa = &every_kind()[1];
     // A token that takes the public key for a secret, as one may who knows it.
-    let key = jsonwebtoken::EncodingKey::from_secret(include_bytes!("rsa.pub.pem"));
-    let forged = jsonwebtoken::encode(&jsonwebtoken::Header::new(Algorithm::HS256), &claims(), &key).unwrap();
+    let key = EncodingKey::from_secret(include_bytes!("rsa.pub.pem")).unwrap();
+    let forged = sign(&json!({"alg": "HS256"}), &claims(), &key, Algorithm::HS256);
     assert_eq!(verdict(&jwt(rsa.verifying()), &forged).await, AuthenticationResult::NotApplicable);
 }
 
@@ -72,11 +71,9 @@ async fn non_tokens_are_ignored_and_invalid_tokens_are_rejected() {
     assert_eq!(verdict(&jwt, &unsigned).await, AuthenticationResult::Refused);
 
     // Signed rightly, with an extension that nobody here understands.
-    let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256","crit":["x"],"x":1}"#);
-    let signed = format!("{header}.{}", good.split('.').nth(1).unwrap());
-    let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes());
-    let signature = jsonwebtoken::crypto::sign(signed.as_bytes(), &key, Algorithm::HS256).unwrap();
-    assert_eq!(verdict(&jwt, &format!("{signed}.{signature}")).await, AuthenticationResult::Refused);
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
+    let extended = sign(&json!({"alg": "HS256", "crit": ["x"], "x": 1}), &claims(), &key, Algorithm::HS256);
+    assert_eq!(verdict(&jwt, &extended).await, AuthenticationResult::Refused);
 
     let tampered = {
         let mut parts: Vec<&str> = good.split('.').collect();

@@ -1,8 +1,13 @@
 //! Keys of each kind, and tokens signed with them.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PublicKeyData};
+use ring::{
+    hmac,
+    rand::SystemRandom,
+    signature::{self, EcdsaKeyPair, Ed25519KeyPair, RsaEncoding, RsaKeyPair, RsaPublicKeyComponents},
+};
 use rollcall_authenticators::{HmacSecretEncoding, VerifyingKeys};
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -45,14 +50,17 @@ pub(crate) fn p256() -> Signer {
 /// One of every kind.
 pub(crate) fn every_kind() -> Vec<Signer> {
     let hmac = Signer {
-        key: EncodingKey::from_secret(SECRET.as_bytes()),
+        key: EncodingKey::from_secret(SECRET.as_bytes()).unwrap(),
         algorithms: vec![Algorithm::HS256, Algorithm::HS384, Algorithm::HS512],
         public_pem: None,
         jwk: Some(json!({"kty": "oct", "k": URL_SAFE_NO_PAD.encode(SECRET)})),
     };
 
+    let rsa_key = EncodingKey::from_rsa_pem(RSA_PRIVATE).unwrap();
+    let rsa_pair = RsaKeyPair::from_der(rsa_key.as_bytes()).unwrap();
+    let RsaPublicKeyComponents::<Vec<u8>> { n, e } = rsa_pair.public().into();
     let rsa = Signer {
-        key: EncodingKey::from_rsa_pem(RSA_PRIVATE).unwrap(),
+        key: rsa_key,
         algorithms: vec![
             Algorithm::RS256,
             Algorithm::RS384,
@@ -62,7 +70,7 @@ pub(crate) fn every_kind() -> Vec<Signer> {
             Algorithm::PS512,
         ],
         public_pem: Some(RSA_PUBLIC.to_vec()),
-        jwk: None,
+        jwk: Some(json!({"kty": "RSA", "n": URL_SAFE_NO_PAD.encode(n), "e": URL_SAFE_NO_PAD.encode(e)})),
     };
 
     vec![
@@ -78,10 +86,48 @@ pub(crate) fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
+/// Returns a token with any header.
+pub(crate) fn sign(header: &Value, claims: &Value, key: &EncodingKey, algorithm: Algorithm) -> String {
+    let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let signature = signature_of(message.as_bytes(), key.as_bytes(), algorithm);
+    format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
+}
+
+fn signature_of(message: &[u8], key: &[u8], algorithm: Algorithm) -> Vec<u8> {
+    let random = SystemRandom::new();
+    let hmac = |algorithm| hmac::sign(&hmac::Key::new(algorithm, key), message).as_ref().to_vec();
+    let ecdsa = |algorithm| {
+        let pair = EcdsaKeyPair::from_pkcs8(algorithm, key, &random).unwrap();
+        pair.sign(&random, message).unwrap().as_ref().to_vec()
+    };
+    let rsa = |padding: &'static dyn RsaEncoding| {
+        let pair = RsaKeyPair::from_der(key).unwrap();
+        let mut signature = vec![0; pair.public().modulus_len()];
+        pair.sign(padding, &random, message, &mut signature).unwrap();
+        signature
+    };
+
+    match algorithm {
+        Algorithm::HS256 => hmac(hmac::HMAC_SHA256),
+        Algorithm::HS384 => hmac(hmac::HMAC_SHA384),
+        Algorithm::HS512 => hmac(hmac::HMAC_SHA512),
+        Algorithm::RS256 => rsa(&signature::RSA_PKCS1_SHA256),
+        Algorithm::RS384 => rsa(&signature::RSA_PKCS1_SHA384),
+        Algorithm::RS512 => rsa(&signature::RSA_PKCS1_SHA512),
+        Algorithm::PS256 => rsa(&signature::RSA_PSS_SHA256),
+        Algorithm::PS384 => rsa(&signature::RSA_PSS_SHA384),
+        Algorithm::PS512 => rsa(&signature::RSA_PSS_SHA512),
+        Algorithm::ES256 => ecdsa(&signature::ECDSA_P256_SHA256_FIXED_SIGNING),
+        Algorithm::ES384 => ecdsa(&signature::ECDSA_P384_SHA384_FIXED_SIGNING),
+        Algorithm::EdDSA => Ed25519KeyPair::from_pkcs8_maybe_unchecked(key).unwrap().sign(message).as_ref().to_vec(),
+        other => panic!("no key signs with {other:?}"),
+    }
+}
+
 impl Signer {
     pub(crate) fn token(&self, algorithm: Algorithm, key_id: Option<&str>, claims: &Value) -> String {
         let header = Header { kid: key_id.map(str::to_owned), ..Header::new(algorithm) };
-        encode(&header, claims, &self.key).unwrap()
+        sign(&json!(header), claims, &self.key, algorithm)
     }
 
     /// What verifies it.

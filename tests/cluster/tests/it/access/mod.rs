@@ -12,6 +12,7 @@ mod findings;
 mod flood;
 mod guessing;
 mod imported_users;
+mod jwt;
 pub(crate) mod limits;
 mod login_refresh;
 mod one_decision;

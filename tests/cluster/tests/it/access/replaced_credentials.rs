@@ -1,9 +1,10 @@
 //! A replaced credential ends what it opened and what was granted through it. An overlap postpones that for a password.
 
 use super::{NOT_AUTHORIZED, SOON, postgres_logins::one_node, refused};
+use crate::access::jwt::hs256;
 use crate::common::{account_connect, assert_closed, assert_hears, call, call_as, cli, json_of, outcome, total};
 use crate::inboxes::devices::{arrive, persistent, publish, resume, subscribed, take};
-use jsonwebtoken::{EncodingKey, Header, encode};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::event_stream::EventStream;
 use rollcall_test_cluster::http::{Response, basic};
@@ -223,9 +224,8 @@ fn a_key_that_leaves_the_key_set_closes_its_connections() {
         format!("[auth]\nauthenticators = ['jwks']\n[auth.jwks]\nurl = '{}'\nfrom = 'password'\n", provider.url());
     let cluster = Cluster::start(one_node(more));
     let connect = |name: &str| {
-        let header = Header { kid: Some(name.to_owned()), ..Header::default() };
-        let key = EncodingKey::from_base64_secret(&secret(name)).unwrap();
-        let token = encode(&header, &json!({"sub": name, "exp": 9_000_000_000_u64}), &key).unwrap();
+        let key = STANDARD.decode(secret(name)).unwrap();
+        let token = hs256(&key, Some(name), &json!({"sub": name, "exp": 9_000_000_000_u64}));
         account_connect((name, &token), Version::V5, name)
     };
     let [(mut leaked, _), (mut kept, _)] = ["leak", "kept"].map(|name| arrive(&cluster, 0, &connect(name)));

@@ -5,10 +5,10 @@ pub(super) mod backends;
 mod sso;
 pub(super) mod world;
 
+use crate::access::jwt::hs256;
 use crate::common::assert_closed;
 use crate::presence::events::{next_event, text, watcher};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use rcgen::{CertifiedIssuer, KeyPair};
 use rollcall_test_cluster::config::USER;
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Identity, Refused, Version, kind};
@@ -29,7 +29,7 @@ const VERSIONS: [Version; 3] = [Version::V31, Version::V311, Version::V5];
 type Issuer = CertifiedIssuer<'static, KeyPair>;
 
 fn secret_token(claims: &Value) -> String {
-    encode(&Header::new(Algorithm::HS256), claims, &EncodingKey::from_secret(SECRET.as_bytes())).unwrap()
+    hs256(SECRET.as_bytes(), None, claims)
 }
 
 fn assert_code(outcome: Result<Connection, Refused>, (v5, v3): (u8, u8), version: Version, what: &str) {
@@ -109,12 +109,7 @@ fn every_authenticator_accepts_valid_and_rejects_invalid_credentials() {
     let expired = secret_token(&claims("rollcall", now_s() - 5));
     let for_others = secret_token(&claims("others", in_an_hour));
 
-    let forged = encode(
-        &Header::new(Algorithm::HS256),
-        &claims("rollcall", in_an_hour),
-        &EncodingKey::from_secret(b"another secret that is long enough, too"),
-    )
-    .unwrap();
+    let forged = hs256(b"another secret that is long enough, too", None, &claims("rollcall", in_an_hour));
 
     let of_set = world.token(&json!({"sub": "device-7", "exp": in_an_hour}));
     let expired_of_set = world.token(&json!({"sub": "device-7", "exp": now_s() - 5}));

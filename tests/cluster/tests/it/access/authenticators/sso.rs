@@ -1,9 +1,9 @@
 //! Single sign-on on three nodes, with a mock provider that approves every sign-in.
 
 use super::{SOON, world::now_s};
+use crate::access::jwt::es256;
 use crate::common::{call, call_as, cli, outcome, parsed};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use rcgen::{KeyPair, PublicKeyData as _};
 use rollcall_test_cluster::{Cluster, Options, config::ADMIN, deadline};
 use serde_json::{Value, json};
@@ -16,8 +16,7 @@ use std::{
 /// The person has the name of the local administrator.
 fn jwt(key: &KeyPair, issuer: &str, audience: &str) -> String {
     let claims = json!({"iss": issuer, "aud": audience, "sub": ADMIN.0, "exp": now_s() + 600, "groups": ["ops"]});
-    let key = EncodingKey::from_ec_pem(key.serialize_pem().as_bytes()).unwrap();
-    encode(&Header::new(Algorithm::ES256), &claims, &key).unwrap()
+    es256(key, None, &claims)
 }
 
 /// Serves one document at every endpoint until the process exits, and returns the issuer.

@@ -1,9 +1,9 @@
 //! One node with all authenticators, and all that is needed to convince it: certificates, a key set, an HTTP service.
 
 use super::{Issuer, SECRET};
+use crate::access::jwt::es256;
 use crate::common::{call, json_of};
 use base64::Engine;
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PublicKeyData};
 use rollcall_test_cluster::http;
 use rollcall_test_cluster::mqtt::{Connect, Connection, Identity, Refused, Version};
@@ -24,7 +24,7 @@ pub(super) struct World {
     /// Signs devices.
     pub(super) works: Issuer,
     /// Signs tokens of the key set.
-    pub(super) token_key: EncodingKey,
+    token_key: KeyPair,
     _folder: tempfile::TempDir,
 }
 
@@ -134,7 +134,6 @@ pub(super) fn world_accepting(devices: &str) -> World {
     let text = |bytes: &[u8]| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes);
     let (x, y) = pair.der_bytes()[1..].split_at(32);
     let set = json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": "k1", "x": text(x), "y": text(y)}]});
-    let token_key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
     let [mqtts, https] = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], ports::free())));
 
     let more = format!(
@@ -165,7 +164,7 @@ client_certificate_optional = true
 
     let listeners = format!("mqtts = \"{mqtts}\"\nquic = \"{mqtts}\"\nhttps = \"{https}\"\n");
     let options = Options { nodes: 1, partitions: 1, replicas: 1, listeners, more, ..Options::beside_others() };
-    World { cluster: Cluster::start(options), mqtts, https, server_authority, works, token_key, _folder: folder }
+    World { cluster: Cluster::start(options), mqtts, https, server_authority, works, token_key: pair, _folder: folder }
 }
 
 impl World {
@@ -220,8 +219,7 @@ impl World {
 
     /// A token of the key set.
     pub(super) fn token(&self, claims: &Value) -> String {
-        let header = Header { kid: Some("k1".to_owned()), ..Header::new(Algorithm::ES256) };
-        encode(&header, claims, &self.token_key).unwrap()
+        es256(&self.token_key, Some("k1"), claims)
     }
 }
 

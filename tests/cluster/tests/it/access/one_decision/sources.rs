@@ -1,9 +1,9 @@
 //! Expresses one list of allowed topics in each source of permissions.
 
+use crate::access::jwt::hs256;
 use crate::access::postgres_logins::configuration;
 use crate::common::{cli, outcome};
 use crate::rules::put_rule;
-use jsonwebtoken::{EncodingKey, Header, encode};
 use rollcall_test_cluster::{Cluster, config::ADMIN, http_target::HttpTarget};
 use rollcall_test_servers::Postgres;
 use serde_json::{Value, json};
@@ -78,10 +78,7 @@ impl Source<'_> {
     pub(super) fn grant(self, cluster: &Cluster, patterns: &[String]) -> Option<(&'static str, String)> {
         let token = |acl: Value| {
             let claims = json!({"sub": USERNAME, "exp": 9_000_000_000_u64, "acl": acl});
-            Some((
-                USERNAME,
-                encode(&Header::default(), &claims, &EncodingKey::from_secret(TOKEN_SECRET.as_bytes())).unwrap(),
-            ))
+            Some((USERNAME, hs256(TOKEN_SECRET.as_bytes(), None, &claims)))
         };
 
         match self {
