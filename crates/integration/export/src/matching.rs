@@ -6,7 +6,7 @@ use rollcall_topic_cache::{Generation, Key, TopicCache, Versioned};
 use smallvec::SmallVec;
 
 /// Positions in the list of rules, whose maximum length bounds the size of a cache entry.
-type Positions = SmallVec<[u32; 4]>;
+type Positions = SmallVec<u32, 4>;
 
 thread_local! {
     static MATCHES: TopicCache<Generation, Positions> = const { TopicCache::empty() };

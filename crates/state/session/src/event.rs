@@ -13,7 +13,7 @@ use std::{
 };
 
 /// The effects of one event, in order. A message has at most one, which needs no allocation.
-pub type Effects = SmallVec<[Effect; 1]>;
+pub type Effects = SmallVec<Effect, 1>;
 
 /// An input to the connection state machine.
 #[derive(Clone, PartialEq, Eq, Debug)]

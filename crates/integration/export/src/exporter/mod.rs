@@ -154,7 +154,7 @@ impl Exporter {
 
         // New sinks take effect before new rules, so this order finds every sink of these rules.
         let rules = self.rules.load();
-        let mut results = SmallVec::<[_; 2]>::new();
+        let mut results = SmallVec::<_, 2>::new();
         let group = log.group_of(&record.client_id);
         let sinks = self.sinks.load();
         let fields = RecordFields::new(record).on_node(&self.config.node_name);
@@ -206,7 +206,7 @@ impl Exporter {
         // All `SELECT *` rules and the history share one copy.
         let mut unchanged = empty.clone();
         let mut exports = Vec::new();
-        let mut passing = SmallVec::<[_; 2]>::new();
+        let mut passing = SmallVec::<_, 2>::new();
         for rule in matching_rules(&rules, &record.message.topic) {
             let evaluation = Evaluation::new(context, rule, &fields, None);
             if matches!(evaluation.output, Ok(RuleOutput::NotSelected)) {

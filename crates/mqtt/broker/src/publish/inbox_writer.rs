@@ -90,7 +90,7 @@ impl InboxWriter {
                 Publish { message: message.clone(), publisher: from.connection_id(), id: dedup_id, to: recipients };
             (group, self.inboxes.propose_publish(group, incarnation, publish))
         };
-        let proposals: SmallVec<[_; 1]> = groups.into_iter().map(propose).collect();
+        let proposals: SmallVec<_, 1> = groups.into_iter().map(propose).collect();
         let this = self.clone();
         let message = message.clone();
         let started_at = batch::instant();

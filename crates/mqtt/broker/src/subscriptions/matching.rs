@@ -33,8 +33,8 @@ thread_local! {
 /// The filters that match a topic. Their subscribers are not cached, so the cache keeps no session alive.
 #[derive(Default)]
 struct TopicFilters {
-    plain: SmallVec<[MatchedFilter; 4]>,
-    shared: SmallVec<[MatchedFilter; 4]>,
+    plain: SmallVec<MatchedFilter, 4>,
+    shared: SmallVec<MatchedFilter, 4>,
 }
 
 /// Returns the filters that match the topic. Each thread caches the result until the table's generation changes.
@@ -56,7 +56,7 @@ fn matching_filters(inner: &Versioned<Inner>, topic: &str) -> Rc<TopicFilters> {
 }
 
 /// Most messages have one recipient on a node, which needs no allocation.
-pub(crate) type MatchedSessions = SmallVec<[MatchedSession; 1]>;
+pub(crate) type MatchedSessions = SmallVec<MatchedSession, 1>;
 
 /// A session that should receive a message. Its matching non-shared subscriptions are merged into one entry, and each
 /// shared subscription has its own.
@@ -178,7 +178,7 @@ impl Subscriptions {
         // Collect the shared subscriptions that this node is to serve: those in `recipients.groups` and, if `except` is
         // set, all others that it does not list. The publisher's node has already evaluated the conditions of those in
         // `recipients.groups`. Any other condition is evaluated below.
-        let mut groups = SmallVec::<[u64; 4]>::new();
+        let mut groups = SmallVec::<u64, 4>::new();
         let mut conditional_groups = Vec::new();
         let serves_unlisted_groups = recipients.except.is_some();
         let serves_any_group = !recipients.groups.is_empty() || serves_unlisted_groups;

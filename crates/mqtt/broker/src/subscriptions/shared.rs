@@ -319,7 +319,7 @@ impl SharedGroup {
         let count = self.members.len();
 
         // The step and the estimated wait of each busy member.
-        let mut waits = SmallVec::<[(usize, u64); 8]>::new();
+        let mut waits = SmallVec::<(usize, u64), 8>::new();
 
         for step in 0..count {
             let member = &self.members[first.wrapping_add(step) % count];

@@ -62,7 +62,7 @@ impl WaitList {
 
     /// Wakes the tasks that are waiting now. The caller has already made the change that they wait for.
     pub(super) fn wake_all(&self) {
-        let mut wakers = SmallVec::<[Waker; USUAL_WAITERS]>::new();
+        let mut wakers = SmallVec::<Waker, USUAL_WAITERS>::new();
         for waiter in self.waiters.lock().iter() {
             if waiter.is_waiting.load(SeqCst)
                 && let Some(waker) = waiter.waker.take()

@@ -49,13 +49,13 @@ impl Authentication {
 
     fn send_auth(&self, purpose: AuthPurpose, data: Vec<u8>) -> Effects {
         let method = self.start.method.clone(); // MQTT-4.12.0-5
-        Effects::from_buf([Effect::Send(Outgoing::Auth(Box::new(Auth { purpose, method, data })))])
+        Effects::from([Effect::Send(Outgoing::Auth(Box::new(Auth { purpose, method, data })))])
     }
 
     /// Starts an exchange by passing the client's initial data to the authenticator.
     fn begin(&mut self, exchange: Exchange, data: Vec<u8>) -> Effects {
         self.exchange = Some(exchange);
-        Effects::from_buf([Effect::BeginAuthentication(Box::new(AuthExchangeStart { data, ..self.start.clone() }))])
+        Effects::from([Effect::BeginAuthentication(Box::new(AuthExchangeStart { data, ..self.start.clone() }))])
     }
 
     /// Passes the client's response to a challenge on to the authenticator.
@@ -70,7 +70,7 @@ impl Authentication {
         }
 
         exchange.awaits_authenticator = true;
-        Ok(Effects::from_buf([Effect::ContinueAuthentication(auth.data)]))
+        Ok(Effects::from([Effect::ContinueAuthentication(auth.data)]))
     }
 }
 

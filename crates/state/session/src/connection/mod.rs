@@ -215,7 +215,7 @@ impl Connection {
     pub(crate) fn end(&mut self, cause: DisconnectCause) -> Effects {
         let plan = disconnect_plan(cause, self.phase(), self.protocol);
         self.state = State::Ended;
-        Effects::from_buf([Effect::End(plan)])
+        Effects::from([Effect::End(plan)])
     }
 
     #[must_use]
@@ -341,7 +341,7 @@ impl Connection {
     /// Asks the caller to admit the client, and keeps the CONNACK until it has done so.
     pub(crate) fn claim(&mut self, request: Box<ConnectRequest>, connack: Box<ConnAck>) -> Effects {
         self.state = State::Claiming(connack);
-        Effects::from_buf([Effect::Admit(request)])
+        Effects::from([Effect::Admit(request)])
     }
 
     /// Builds the CONNACK for an accepted CONNECT. It includes the keep-alive and the session expiry only if they
@@ -482,7 +482,7 @@ impl Connection {
             }
         }
 
-        Effects::from_buf([Effect::Unsubscribe { packet_id, filters, user }])
+        Effects::from([Effect::Unsubscribe { packet_id, filters, user }])
     }
 }
 
@@ -531,7 +531,7 @@ fn handle_subscribed(
 }
 
 pub(crate) fn send(outgoing: Outgoing) -> Effects {
-    Effects::from_buf([Effect::Send(outgoing)])
+    Effects::from([Effect::Send(outgoing)])
 }
 
 /// Lets callers convert the reason for rejecting a CONNECT directly into an event for the state machine.

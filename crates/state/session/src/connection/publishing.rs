@@ -19,7 +19,7 @@ impl Connection {
 
         let Publish { message, packet_id, dup, .. } = publish;
         let Some(packet_id) = packet_id else {
-            return Effects::from_buf([Effect::Publish { message, receipt: None }]);
+            return Effects::from([Effect::Publish { message, receipt: None }]);
         };
         let Some(session) = session else { return Effects::new() };
 
@@ -33,7 +33,7 @@ impl Connection {
         match session.receive_publish(packet_id, &arriving, inflight_max) {
             InboundDecision::New => {
                 let receipt = Receipt { packet_id, exactly_once };
-                Effects::from_buf([Effect::Publish { message, receipt: Some(receipt) }])
+                Effects::from([Effect::Publish { message, receipt: Some(receipt) }])
             }
             InboundDecision::Pending => Effects::new(),
             InboundDecision::TooManyDuplicates => self.end_with_fault(Fault::ProtocolError),
