@@ -1,9 +1,15 @@
 //! Encodes a payload into a writer and decodes it from a reader, so that it is never in memory as a whole.
 
-use super::{PayloadError, copying::Copying, split_version};
-use postcard::de_flavors::Flavor;
+use super::{
+    PayloadError,
+    copying::{Copying, Source},
+    split_version,
+};
+use postcard::{SerializerError, UnexpectedEnd, de_flavors, ser_flavors};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
+    cell::RefCell,
+    convert::Infallible,
     fmt::Display,
     io::{self, BufReader, BufWriter, Read, Write},
 };
@@ -24,8 +30,10 @@ pub(crate) fn write_as<T: Serialize>(output: &mut dyn Write, version: u8, value:
 pub(crate) fn write_tail<T: Serialize>(output: &mut dyn Write, tail: Option<&T>) -> Result<(), PayloadError> {
     let Some(tail) = tail else { return Ok(()) };
 
-    let mut buffered = postcard::to_io(tail, BufWriter::with_capacity(BUFFER_BYTES, output)).map_err(malformed)?;
-    buffered.flush().map_err(malformed)
+    match postcard::serialize_with_flavor(tail, Output(BufWriter::with_capacity(BUFFER_BYTES, output))) {
+        Err(SerializerError::PushError(failure) | SerializerError::FinalizeError(failure)) => Err(malformed(failure)),
+        result => result.map_err(malformed),
+    }
 }
 
 /// Returns the bytes that `write` produces.
@@ -41,7 +49,7 @@ pub struct Decoder<'r> {
     remaining: usize,
     /// Holds the current string or byte string.
     scratch: Vec<u8>,
-    /// postcard's errors cannot carry the cause of a failed read.
+    /// postcard's errors do not show the cause of a failed read.
     failure: Option<io::Error>,
 }
 
@@ -70,8 +78,9 @@ impl<'r> Decoder<'r> {
 
     pub(crate) fn value<T: DeserializeOwned>(&mut self) -> Result<T, PayloadError> {
         let decoded = {
-            let mut deserializer = postcard::Deserializer::from_flavor(Input(&mut *self));
-            T::deserialize(Copying(&mut deserializer))
+            let decoder = RefCell::new(&mut *self);
+            let mut deserializer = postcard::Deserializer::from_flavor(Input(&decoder));
+            T::deserialize(Copying(&mut deserializer, Input(&decoder)))
         };
 
         match self.failure.take() {
@@ -94,61 +103,85 @@ impl<'r> Decoder<'r> {
     }
 
     /// Checks a length before anything is allocated for it.
-    fn advance(&mut self, count: usize) -> postcard::Result<()> {
-        self.remaining = self.remaining.checked_sub(count).ok_or(postcard::Error::DeserializeUnexpectedEnd)?;
+    fn advance(&mut self, count: usize) -> Result<(), UnexpectedEnd> {
+        self.remaining = self.remaining.checked_sub(count).ok_or(UnexpectedEnd)?;
         Ok(())
     }
 
-    fn fail(&mut self, failure: io::Error) -> postcard::Error {
+    fn fail(&mut self, failure: io::Error) -> UnexpectedEnd {
         self.failure = Some(failure);
-        postcard::Error::DeserializeUnexpectedEnd
+        UnexpectedEnd
     }
 }
 
-/// Feeds postcard. Its own reader needs a buffer for all strings of a payload together.
-struct Input<'de, 'r>(&'de mut Decoder<'r>);
+/// Feeds single bytes to postcard, and strings to [`Copying`].
+#[derive(Clone, Copy)]
+struct Input<'a, 'd, 'r>(&'a RefCell<&'d mut Decoder<'r>>);
 
-impl<'de, 'r: 'de> Flavor<'de> for Input<'de, 'r> {
+impl<'de> de_flavors::Flavor<'de> for Input<'_, '_, '_> {
     type Remainder = ();
-    type Source = ();
+    type PopError = UnexpectedEnd;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn pop(&mut self) -> postcard::Result<u8> {
-        self.0.advance(1)?;
+    fn pop(&mut self) -> Result<u8, UnexpectedEnd> {
+        let mut decoder = self.0.borrow_mut();
+        decoder.advance(1)?;
 
         let mut byte = [0];
-        match self.0.input.read_exact(&mut byte) {
+        match decoder.input.read_exact(&mut byte) {
             Ok(()) => Ok(byte[0]),
-            Err(failure) => Err(self.0.fail(failure)),
+            Err(failure) => Err(decoder.fail(failure)),
         }
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.0.remaining)
+        Some(self.0.borrow().remaining)
     }
 
     /// Never called, because `Copying` requests no borrowed data.
-    fn try_take_n(&mut self, _count: usize) -> postcard::Result<&'de [u8]> {
-        Err(postcard::Error::WontImplement)
+    fn try_take_n(&mut self, _count: usize) -> Result<&'de [u8], UnexpectedEnd> {
+        Err(UnexpectedEnd)
     }
 
-    fn try_take_n_temp<'a>(&'a mut self, count: usize) -> postcard::Result<&'a [u8]>
-    where
-        'de: 'a,
-    {
-        let decoder = &mut *self.0;
+    fn finalize(self) -> Result<(), Infallible> {
+        Ok(())
+    }
+}
+
+impl Source for Input<'_, '_, '_> {
+    fn read<R>(self, count: usize, visit: impl FnOnce(&[u8]) -> R) -> Result<R, UnexpectedEnd> {
+        let decoder = &mut **self.0.borrow_mut();
         decoder.advance(count)?;
 
         decoder.scratch.resize(count, 0);
-        if let Err(failure) = decoder.input.read_exact(&mut decoder.scratch) {
-            return Err(decoder.fail(failure));
+        match decoder.input.read_exact(&mut decoder.scratch) {
+            Ok(()) => Ok(visit(&decoder.scratch)),
+            Err(failure) => Err(decoder.fail(failure)),
         }
+    }
+}
 
-        Ok(decoder.scratch.as_slice())
+/// Lets postcard encode into a writer.
+struct Output<W>(W);
+
+impl<W: Write> ser_flavors::Flavor for Output<W> {
+    type Output = ();
+    type PushError = io::Error;
+    type FinalizeError = io::Error;
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> io::Result<()> {
+        self.0.write_all(&[byte])
     }
 
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_all(bytes)
+    }
+
+    fn finalize(mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }
 
@@ -165,14 +198,20 @@ mod tests {
     enum Nested {
         Unit,
         Newtype(Option<ClientId>),
-        Tuple(ClientId, f64),
+        Tuple(ClientId, f64, f32, char),
         Struct { map: BTreeMap<ClientId, ClientId>, text: String },
     }
 
     fn values() -> Vec<Nested> {
         let id = || ClientId::new("device").unwrap();
         let large = Nested::Struct { map: BTreeMap::from([(id(), id())]), text: "x".repeat(3 * BUFFER_BYTES) };
-        vec![Nested::Unit, Nested::Newtype(None), Nested::Newtype(Some(id())), Nested::Tuple(id(), 0.5), large]
+        vec![
+            Nested::Unit,
+            Nested::Newtype(None),
+            Nested::Newtype(Some(id())),
+            Nested::Tuple(id(), 0.5, -1.25, 'ü'),
+            large,
+        ]
     }
 
     #[test]
@@ -194,7 +233,7 @@ mod tests {
         assert_eq!(Decoder::from_slice(&[]).version(2), Err(PayloadError::Empty));
         assert_eq!(Decoder::from_slice(&[3]).version(2), Err(PayloadError::UnsupportedVersion { found: 3, known: 2 }));
 
-        let length = postcard::to_allocvec(&(u64::MAX >> 1)).unwrap();
+        let length = postcard::to_vec(&(u64::MAX >> 1)).unwrap();
         assert!(Decoder::from_slice(&length).value::<String>().is_err());
 
         let error = Decoder::new(io::empty(), 5).value::<u8>().unwrap_err().to_string();
