@@ -40,7 +40,7 @@ pub fn hold_variants<T: Serialize + DeserializeOwned + PartialEq + Debug>(
 
 /// As postcard writes it.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).unwrap()
+    postcard::to_vec(value).unwrap()
 }
 
 /// From postcard, with no byte left over.

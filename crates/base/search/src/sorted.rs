@@ -318,8 +318,8 @@ mod tests {
         let list = SortedList::from_sorted(0..200_u32);
         let set: BTreeSet<u32> = (0..200).collect();
 
-        let bytes = postcard::to_stdvec(&list).unwrap();
-        assert_eq!(bytes, postcard::to_stdvec(&set).unwrap());
+        let bytes = postcard::to_vec(&list).unwrap();
+        assert_eq!(bytes, postcard::to_vec(&set).unwrap());
         assert_eq!(postcard::from_bytes::<SortedList<u32>>(&bytes).unwrap(), list);
     }
 

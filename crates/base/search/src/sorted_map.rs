@@ -220,8 +220,8 @@ mod tests {
                 }
             }
 
-            let bytes = postcard::to_stdvec(&map).unwrap();
-            assert_eq!(bytes, postcard::to_stdvec(&tree).unwrap());
+            let bytes = postcard::to_vec(&map).unwrap();
+            assert_eq!(bytes, postcard::to_vec(&tree).unwrap());
             assert_eq!(postcard::from_bytes::<SortedMap<u32, u32>>(&bytes).unwrap(), map);
 
             for (map, tree) in clones {

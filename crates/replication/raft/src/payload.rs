@@ -68,7 +68,7 @@ pub fn encode_with_capacity<T: Serialize>(value: &T, room: usize) -> Result<Vec<
 }
 
 fn append_encoded<T: Serialize>(bytes: Vec<u8>, value: &T) -> Result<Vec<u8>, PayloadError> {
-    postcard::to_extend(value, bytes).map_err(|e| PayloadError::Malformed(e.to_string()))
+    postcard::serialize_with_flavor(value, bytes).map_err(|e| PayloadError::Malformed(e.to_string()))
 }
 
 /// Splits a payload into its version and its body.
@@ -128,7 +128,7 @@ pub fn decode_with_tail<T: DeserializeOwned, U: DeserializeOwned>(
 pub fn decode_body_with_tail<T: DeserializeOwned, U: DeserializeOwned>(
     body: &[u8],
 ) -> Result<(T, Option<U>), PayloadError> {
-    let malformed = |e: postcard::Error| PayloadError::Malformed(e.to_string());
+    let malformed = |e: postcard::DeserializerError<_, _>| PayloadError::Malformed(e.to_string());
     let (value, rest) = postcard::take_from_bytes(body).map_err(malformed)?;
     let tail = if rest.is_empty() { None } else { Some(postcard::from_bytes(rest).map_err(malformed)?) };
     Ok((value, tail))
@@ -153,7 +153,7 @@ pub fn encode_with_tails<T: Serialize, U: Serialize, V: Serialize>(
 pub fn decode_body_with_tails<T: DeserializeOwned, U: DeserializeOwned, V: DeserializeOwned>(
     body: &[u8],
 ) -> Result<(T, Option<U>, Option<V>), PayloadError> {
-    let malformed = |e: postcard::Error| PayloadError::Malformed(e.to_string());
+    let malformed = |e: postcard::DeserializerError<_, _>| PayloadError::Malformed(e.to_string());
     let (value, rest) = postcard::take_from_bytes(body).map_err(malformed)?;
     if rest.is_empty() {
         return Ok((value, None, None));

@@ -406,7 +406,7 @@ fn the_sessions_of_a_partition_are_stored_in_format_6() {
 #[test]
 fn a_missing_device_key_is_stored_as_fifteen_bytes() {
     let key = DeviceKey::absent([7; 15]);
-    assert_eq!(hex(&postcard::to_extend(&key, Vec::new()).unwrap()), "0f070707070707070707070707070707");
+    assert_eq!(hex(&postcard::to_vec(&key).unwrap()), "0f070707070707070707070707070707");
     assert_eq!(key.reveal(), None);
 }
 

@@ -4,6 +4,9 @@
 //! All format versions use the same wrapper. The checksum covers the version and is verified first, so corruption is
 //! not mistaken for a newer format.
 
+use postcard::SerializerError;
+use std::convert::Infallible;
+
 /// The format version that this release writes. All older versions must remain readable.
 pub(crate) const FORMAT_VERSION: u8 = 1;
 
@@ -14,8 +17,10 @@ pub(crate) const ENVELOPE_HEADER_BYTES: usize = 5;
 const INITIAL_CONTENT_BYTES: usize = 256;
 
 /// Serializes the content of a stored value.
-pub(crate) fn encode_content(value: &impl serde::Serialize) -> postcard::Result<Vec<u8>> {
-    postcard::to_extend(value, Vec::with_capacity(INITIAL_CONTENT_BYTES))
+pub(crate) fn encode_content(
+    value: &impl serde::Serialize,
+) -> Result<Vec<u8>, SerializerError<Infallible, Infallible>> {
+    postcard::serialize_with_flavor(value, Vec::with_capacity(INITIAL_CONTENT_BYTES))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

@@ -60,7 +60,7 @@ pub(crate) enum HeaderError {
 impl Header {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, String> {
         let version = if self.has_partition_journal { PARTITION_JOURNAL_VERSION } else { FORMAT_VERSION };
-        let body = postcard::to_allocvec(self).map_err(|error| error.to_string())?;
+        let body = postcard::to_vec(self).map_err(|error| error.to_string())?;
         Ok(CHECKSUM_SCOPE.seal_with_version(version, &body))
     }
 

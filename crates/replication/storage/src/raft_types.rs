@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn a_payload_survives_encoding() {
         let payload = LogPayload::from(vec![0, 1, 255]);
-        let bytes = postcard::to_allocvec(&payload).unwrap();
+        let bytes = postcard::to_vec(&payload).unwrap();
         assert_eq!(postcard::from_bytes::<LogPayload>(&bytes).unwrap(), payload);
     }
 }

@@ -196,7 +196,7 @@ mod tests {
     fn the_metadata_of_an_empty_snapshot_is_five_zero_bytes() {
         let empty = Stored(SnapshotMeta::default());
 
-        assert_eq!(postcard::to_allocvec(&empty).unwrap(), [0; 5]);
+        assert_eq!(postcard::to_vec(&empty).unwrap(), [0; 5]);
         assert_eq!(postcard::from_bytes(&[0; 5]), Ok(empty));
     }
 

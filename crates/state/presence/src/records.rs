@@ -385,8 +385,8 @@ mod tests {
             // Places are used again.
             prop_assert!(records.slots.chunks.len() <= 600_usize.div_ceil(CHUNK_SIZE));
 
-            let bytes = postcard::to_stdvec(&records).unwrap();
-            prop_assert_eq!(&bytes, &postcard::to_stdvec(&map).unwrap());
+            let bytes = postcard::to_vec(&records).unwrap();
+            prop_assert_eq!(&bytes, &postcard::to_vec(&map).unwrap());
             prop_assert_eq!(&postcard::from_bytes::<Records>(&bytes).unwrap(), &records);
             prop_assert!(records.into_entries().eq(map));
         }

@@ -2,7 +2,7 @@
 //! and whatever row of commands can be read is applied without breaking an invariant.
 
 use crate::examples;
-use postcard::{from_bytes, take_from_bytes, to_stdvec};
+use postcard::{from_bytes, take_from_bytes, to_vec};
 use rollcall_cluster::{ClusterChange, ClusterCommand, ClusterOutcome, ClusterState};
 use rollcall_presence::{
     FEED_AGE_MS_MAX_DEFAULT, FeedEntry, MaintenanceStep, Outcome, PartitionCommand, PartitionLimits, PartitionState,
@@ -27,9 +27,9 @@ const RECORDS: [(&str, Read); 7] = [
 /// Whether the bytes are read; then what is written is read the same again.
 fn same<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<bool, String> {
     let Ok(value) = from_bytes::<T>(bytes) else { return Ok(false) };
-    let written = to_stdvec(&value).map_err(|error| error.to_string())?;
+    let written = to_vec(&value).map_err(|error| error.to_string())?;
     let again: T = from_bytes(&written).map_err(|error| format!("what was written is not read: {error}"))?;
-    let twice = to_stdvec(&again).map_err(|error| error.to_string())?;
+    let twice = to_vec(&again).map_err(|error| error.to_string())?;
     if twice == written { Ok(true) } else { Err(format!("{written:02x?} becomes {twice:02x?}")) }
 }
 
@@ -97,7 +97,7 @@ fn check_commands(mut input: &[u8]) -> Result<u64, String> {
         }
     }
 
-    Ok(shape((applied, same::<PartitionState>(&to_stdvec(&partition).map_err(|error| error.to_string())?)?)))
+    Ok(shape((applied, same::<PartitionState>(&to_vec(&partition).map_err(|error| error.to_string())?)?)))
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn check_changes(mut input: &[u8]) -> Result<u64, String> {
         input = rest;
         let index = LogIndex(applied.len() as u64 + 1);
         let outcome = state.apply(index, command);
-        applied.push(to_stdvec(&outcome).map_err(|error| error.to_string())?.first().copied());
+        applied.push(to_vec(&outcome).map_err(|error| error.to_string())?.first().copied());
 
         if let Some(violation) = watch.check(&state).first() {
             return Err(format!("{violation:?} at {index:?}"));

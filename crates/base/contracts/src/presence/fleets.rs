@@ -76,7 +76,10 @@ pub trait Fleets: Send + Sync + 'static {
 /// Returns the content of a [`Transition::Alert`].
 #[must_use]
 pub fn encode_alert_change(change: &AlertChange) -> Box<[u8]> {
-    postcard::to_extend(change, Vec::with_capacity(ALERT_BYTES_TYPICAL)).unwrap_or_default().as_slice().into()
+    postcard::serialize_with_flavor(change, Vec::with_capacity(ALERT_BYTES_TYPICAL))
+        .unwrap_or_default()
+        .as_slice()
+        .into()
 }
 
 /// Returns `None` unless the entry raises or clears an alert.

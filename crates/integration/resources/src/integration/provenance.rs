@@ -68,7 +68,7 @@ impl<'a> Provenance<'a> {
             encoded.0.reserve_exact(payload.len() + encoded.0.capacity() - encoded.0.len());
         }
         // Serializing plain values into a vector cannot fail.
-        EncodedRecord(postcard::to_extend(self, encoded.0).unwrap_or_default())
+        EncodedRecord(postcard::serialize_with_flavor(self, encoded.0).unwrap_or_default())
     }
 
     #[must_use]

@@ -127,5 +127,7 @@ pub fn is_rule_output(message: &Message) -> bool {
 
 fn encode(stored: &Stored<'_>, content_bytes: usize) -> EncodedRecord {
     // Serializing plain values into a vector cannot fail.
-    EncodedRecord(postcard::to_extend(stored, Vec::with_capacity(content_bytes + OVERHEAD_BYTES)).unwrap_or_default())
+    EncodedRecord(
+        postcard::serialize_with_flavor(stored, Vec::with_capacity(content_bytes + OVERHEAD_BYTES)).unwrap_or_default(),
+    )
 }

@@ -56,7 +56,7 @@ impl SourceDeadLetter {
             Some(version) => Stored::Retained(Cow::Borrowed(self), version),
         };
         // Serializing plain values into a vector cannot fail.
-        EncodedRecord(postcard::to_stdvec(&stored).unwrap_or_default())
+        EncodedRecord(postcard::to_vec(&stored).unwrap_or_default())
     }
 
     #[must_use]

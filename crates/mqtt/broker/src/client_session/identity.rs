@@ -69,14 +69,14 @@ impl SessionIdentity {
             registered_certificate: account.registered_certificate,
         };
 
-        let mut bytes = postcard::to_extend(&stored, vec![VERSION]).unwrap_or_default();
+        let mut bytes = postcard::serialize_with_flavor(&stored, vec![VERSION]).unwrap_or_default();
         if let Some(time) = account.created_after {
-            bytes = postcard::to_extend(&time, bytes).unwrap_or_default();
+            bytes = postcard::serialize_with_flavor(&time, bytes).unwrap_or_default();
         }
 
         if let Some(rules) = rules.filter(|rules| rules.is_from_backend()) {
             bytes.extend_from_slice(BACKEND_MARKER);
-            bytes = postcard::to_extend(rules.subscription_policies(), bytes).unwrap_or_default();
+            bytes = postcard::serialize_with_flavor(rules.subscription_policies(), bytes).unwrap_or_default();
         }
 
         bytes

@@ -323,7 +323,7 @@ pub enum SessionChangeResult {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
-    postcard::to_extend(value, vec![VERSION]).map(Bytes::from).map_err(|error| error.to_string())
+    postcard::serialize_with_flavor(value, vec![VERSION]).map(Bytes::from).map_err(|error| error.to_string())
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {

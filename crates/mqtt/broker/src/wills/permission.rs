@@ -128,12 +128,12 @@ impl Wills {
             identity: &identity.to_bytes(),
         };
 
-        let mut bytes = postcard::to_extend(&owner, Vec::new()).unwrap_or_default();
+        let mut bytes = postcard::to_vec(&owner).unwrap_or_default();
         if is_revoked {
             bytes.push(REVOKED);
         } else if let Some(Credential::Password(PasswordId { number: number @ 1.., .. })) = identity.account.credential
         {
-            bytes = postcard::to_extend(&(PASSWORD_NUMBER, number), bytes).unwrap_or_default();
+            bytes = postcard::serialize_with_flavor(&(PASSWORD_NUMBER, number), bytes).unwrap_or_default();
         }
 
         bytes

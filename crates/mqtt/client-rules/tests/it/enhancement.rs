@@ -64,7 +64,7 @@ fn the_documented_example_of_tdmq_sets_all_properties_with_one_trace_id() {
 fn a_rule_survives_json_and_binary_encoding() {
     for rule in [rule(tdmq_example()), rule(json!({"actions": {"response_topic": "a"}}))] {
         assert_eq!(serde_json::from_value::<EnhancementRule>(json!(rule)).unwrap(), rule);
-        assert_eq!(postcard::from_bytes::<EnhancementRule>(&postcard::to_stdvec(&rule).unwrap()).unwrap(), rule);
+        assert_eq!(postcard::from_bytes::<EnhancementRule>(&postcard::to_vec(&rule).unwrap()).unwrap(), rule);
     }
     assert!(serde_json::from_value::<EnhancementRule>(json!({"actions": {"expiry": 1}})).is_err());
 }

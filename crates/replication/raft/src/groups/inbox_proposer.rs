@@ -54,13 +54,13 @@ impl Proposal {
 
     /// Like [`Self::from_step`], for a step whose size is roughly known.
     pub(crate) fn with_capacity(step: &Step, bytes: usize) -> Option<Self> {
-        Self::new(step, postcard::to_extend(step, Vec::with_capacity(bytes)).ok()?.into())
+        Self::new(step, postcard::serialize_with_flavor(step, Vec::with_capacity(bytes)).ok()?.into())
     }
 
     /// Builds a proposal from encoded bytes. Returns `None` unless they decode to exactly one `Step`, because invalid
     /// bytes in the log would stop every replica.
     pub(crate) fn from_encoded(encoded: Bytes) -> Option<Self> {
-        let (step, []) = postcard::take_from_bytes(&encoded).ok()? else { return None };
+        let step = postcard::from_bytes_exact(&encoded).ok()?;
         Self::new(&step, encoded)
     }
 

@@ -137,7 +137,7 @@ impl IdentityClient {
                 && bytes < BATCH_BYTES_MAX
                 && let Some((position, change)) = changes.next()
             {
-                bytes += postcard::experimental::serialized_size(&change).unwrap_or(BATCH_BYTES_MAX);
+                bytes += postcard::serialized_size(&change).unwrap_or(BATCH_BYTES_MAX);
                 positions.push(position);
                 batch.push(change);
             }

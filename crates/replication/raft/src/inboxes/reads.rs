@@ -327,13 +327,13 @@ mod tests {
             LeaderRequest::Changed { after: LogIndex(8), long_poll: true },
             LeaderRequest::Query(Query::FeedOffset(PartitionId(9))),
         );
-        assert_eq!(postcard::to_stdvec(&questions).unwrap(), [0, 7, 0, 1, 8, 1, 2, 3, 9]);
+        assert_eq!(postcard::to_vec(&questions).unwrap(), [0, 7, 0, 1, 8, 1, 2, 3, 9]);
 
         let replies = (
             LeaderResponse::Read(vec![None]),
             LeaderResponse::Changed(ChangedAttachments { through: LogIndex(8), attachments: None }),
             LeaderResponse::Query(LogIndex(9), InboxQueryResponse::FeedOffset(None)),
         );
-        assert_eq!(postcard::to_stdvec(&replies).unwrap(), [0, 1, 0, 1, 8, 0, 2, 9, 2, 0]);
+        assert_eq!(postcard::to_vec(&replies).unwrap(), [0, 1, 0, 1, 8, 0, 2, 9, 2, 0]);
     }
 }

@@ -108,7 +108,7 @@ pub(crate) async fn handle_peer_request(groups: &Groups, group: InboxGroup, requ
     // The outcome of a maintenance command is sent in one reply, because repeating the command to fetch the rest would
     // give a different outcome.
     let chunk_bytes_max = if matches!(outcome, StepOutcome::Batch(_)) { RESPONSE_BYTES_MAX } else { usize::MAX };
-    let outcome = postcard::to_stdvec(&outcome).map_err(|error| error.to_string())?;
+    let outcome = postcard::to_vec(&outcome).map_err(|error| error.to_string())?;
     let rest = outcome.get(offset..).unwrap_or_default();
     let chunk = &rest[..rest.len().min(chunk_bytes_max)];
     encode_with_header(&ReplyHeader::Ok(outcome.len()), chunk)

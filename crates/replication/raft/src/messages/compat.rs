@@ -77,7 +77,7 @@ pub(super) fn encode<T: RaftMessage>(message: &T, clock: Option<ClockReading>) -
 
     // A buffer that grows would copy the entries again.
     let whole = (message, clock);
-    let size = postcard::experimental::serialized_size(&whole).map_err(malformed)?;
+    let size = postcard::serialized_size(&whole).map_err(malformed)?;
 
     payload::encode_with_capacity(&whole, size)
 }

@@ -62,7 +62,7 @@ pub(crate) enum RecordError {
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
     #[error("the record cannot be decoded: {0}")]
-    Malformed(#[from] postcard::Error),
+    Malformed(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>),
 }
 
 impl RecordAddress {

@@ -48,7 +48,7 @@ pub(crate) fn encode_padded_header(
 }
 
 fn encode_fields(meta: &SnapshotMeta, length: u64, checksum: u32) -> Result<Vec<u8>, String> {
-    postcard::to_allocvec(&SnapshotHeader { meta: meta.clone(), length, checksum }).map_err(|error| error.to_string())
+    postcard::to_vec(&SnapshotHeader { meta: meta.clone(), length, checksum }).map_err(|error| error.to_string())
 }
 
 fn frame_header(group: GroupId, body: &[u8]) -> Result<Vec<u8>, String> {

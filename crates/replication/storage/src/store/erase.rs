@@ -162,7 +162,7 @@ impl Tombstone {
 }
 
 fn encode(group: GroupId, last: Option<LogId>) -> io::Result<Vec<u8>> {
-    let body = postcard::to_allocvec(&Stored(last)).map_err(io::Error::other)?;
+    let body = postcard::to_vec(&Stored(last)).map_err(io::Error::other)?;
     Ok(ChecksumScope { domain: DOMAIN, location: &group.0.to_be_bytes() }.seal(&body))
 }
 

@@ -34,7 +34,7 @@ fn every_change_keeps_its_number_and_survives_the_encoding() {
     ];
 
     for (number, change) in changes {
-        let bytes = postcard::to_stdvec(&change).unwrap();
+        let bytes = postcard::to_vec(&change).unwrap();
         assert_eq!(bytes[0], number, "{change}");
         assert_eq!(postcard::from_bytes::<ClusterChange>(&bytes).unwrap(), change);
     }
@@ -43,7 +43,7 @@ fn every_change_keeps_its_number_and_survives_the_encoding() {
 #[test]
 fn an_empty_state_survives_a_snapshot() {
     let state = ClusterState::default();
-    let bytes = postcard::to_stdvec(&state).unwrap();
+    let bytes = postcard::to_vec(&state).unwrap();
     assert_eq!(postcard::from_bytes::<ClusterState>(&bytes).unwrap(), state);
 }
 

@@ -88,7 +88,7 @@ struct Proposal {
 
 impl Proposal {
     fn new(term: u8, change: &ClusterChange) -> Self {
-        Proposal { term, bytes: postcard::to_stdvec(change).unwrap() }
+        Proposal { term, bytes: postcard::to_vec(change).unwrap() }
     }
 
     fn change(&self) -> ClusterChange {

@@ -312,7 +312,7 @@ fn a_reader_gets_only_the_changed_tallies_and_many_in_several_replies() {
     let mut sums = LabelSums::default();
     let mut read = |world: &World| {
         let changes = world.state.tally_changes(&sums.cursors(PartitionId(0))).unwrap();
-        let summary = (changes.is_complete, postcard::to_stdvec(&changes).unwrap().len());
+        let summary = (changes.is_complete, postcard::to_vec(&changes).unwrap().len());
         sums.add(PartitionId(0), changes);
         summary
     };

@@ -26,7 +26,7 @@ fn a_fleet_has_no_counts_until_all_its_members_are_known() {
     let all = Some([devices - 2, 2, 0]);
     assert_eq!(["f", "g", "h"].map(|name| world.counts(name)), [all, None, None]);
 
-    world.state = postcard::from_bytes(&postcard::to_stdvec(&world.state).unwrap()).unwrap();
+    world.state = postcard::from_bytes(&postcard::to_vec(&world.state).unwrap()).unwrap();
     world.apply(FleetCommand::Scan { through: world.clients.now });
     assert_eq!(["g", "h"].map(|name| world.counts(name)), [all, None]);
 

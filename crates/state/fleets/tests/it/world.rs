@@ -219,7 +219,7 @@ impl World {
 
     /// Replaces the state with its snapshot.
     pub(crate) fn reload(&mut self) {
-        let bytes = postcard::to_stdvec(&(&self.state, self.state.extensions())).unwrap();
+        let bytes = postcard::to_vec(&(&self.state, self.state.extensions())).unwrap();
         let (mut decoded, extensions): (FleetState, Option<_>) = postcard::from_bytes(&bytes).unwrap();
         if let Some(extensions) = extensions {
             decoded.set_extensions(extensions);

@@ -261,7 +261,7 @@ fn the_incremental_check_continues_after_feed_eviction() {
 #[test]
 fn a_record_and_the_entries_of_its_connection_share_one_copy_of_its_facts_also_after_a_restart() {
     let made = sound();
-    let restored: PartitionState = postcard::from_bytes(&postcard::to_allocvec(&made).unwrap()).unwrap();
+    let restored: PartitionState = postcard::from_bytes(&postcard::to_vec(&made).unwrap()).unwrap();
     for state in [made, restored.with_shared_details()] {
         for entry in state.feed().entries.iter().filter(|entry| entry.facts.is_some()) {
             let record = state.record(entry.client_id.as_str()).unwrap();

@@ -43,7 +43,7 @@ struct Moment {
 
 impl Hash for Moment {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        postcard::to_allocvec(&(&self.state, &self.delivered, &self.wrong)).unwrap().hash(hasher);
+        postcard::to_vec(&(&self.state, &self.delivered, &self.wrong)).unwrap().hash(hasher);
     }
 }
 

@@ -38,7 +38,7 @@ fn old() -> World {
 fn restored(old: World) -> World {
     let (last, clients) = old.state.into_restored(0);
     let clients: Vec<RestoredClient> = clients.collect();
-    let sent: Vec<RestoredClient> = postcard::from_bytes(&postcard::to_allocvec(&clients).unwrap()).unwrap();
+    let sent: Vec<RestoredClient> = postcard::from_bytes(&postcard::to_vec(&clients).unwrap()).unwrap();
     assert_eq!(sent, clients);
 
     let mut new = World::new(100);

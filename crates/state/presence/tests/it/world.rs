@@ -66,7 +66,7 @@ impl World {
 }
 
 pub(crate) fn round_trip(state: &PartitionState) -> PartitionState {
-    let bytes = postcard::to_allocvec(&(state, state.session_epochs())).unwrap();
+    let bytes = postcard::to_vec(&(state, state.session_epochs())).unwrap();
     let mut restored = match postcard::from_bytes::<(PartitionState, _)>(&bytes).unwrap() {
         (state, Some(sessions)) => state.with_session_epochs(sessions).unwrap(),
         (state, None) => state,

@@ -102,7 +102,7 @@ fn limits_refuse_what_would_pass_them_and_let_a_topic_be_replaced_or_shrunk() {
 fn a_snapshot_preserves_the_retained_state() {
     let mut state = keeping(&["a", "a/b", "/"]);
     apply(&mut state, 0, NO_LIMITS, batch(2, 1, 7, &[expiring("e", 9), message("", "x")]));
-    let bytes = postcard::to_allocvec(&state).unwrap();
+    let bytes = postcard::to_vec(&state).unwrap();
     let restored: RetainedState = postcard::from_bytes(&bytes).unwrap();
     assert_eq!(restored, state);
 }

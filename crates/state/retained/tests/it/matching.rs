@@ -79,7 +79,7 @@ fn a_page_marks_recent_messages_unless_loaded_from_a_snapshot() {
     assert_eq!(recent(&state, 49_999), both(0), "the clock of another replica");
     assert_eq!(recent(&state, 50_000 + RECENT_MS), Vec::new());
 
-    let restored: RetainedState = postcard::from_bytes(&postcard::to_allocvec(&state).unwrap()).unwrap();
+    let restored: RetainedState = postcard::from_bytes(&postcard::to_vec(&state).unwrap()).unwrap();
     assert_eq!(restored, state);
     assert_eq!(recent(&restored, 50_007), Vec::new());
 }

@@ -11,7 +11,7 @@ fn restored_messages_keep_their_remaining_expiry() {
     apply(&mut old, 1_000, NO_LIMITS, batch(3, 2, 7, &kept));
     let bytes = old.bytes();
     let messages: Vec<RestoredMessage> = old.into_restored(0).collect();
-    let sent: Vec<RestoredMessage> = postcard::from_bytes(&postcard::to_allocvec(&messages).unwrap()).unwrap();
+    let sent: Vec<RestoredMessage> = postcard::from_bytes(&postcard::to_vec(&messages).unwrap()).unwrap();
     assert_eq!(sent, messages);
 
     let mut new = RetainedState::default();

@@ -36,12 +36,12 @@ fn format_8_neither_stores_nor_decodes_a_restricted_token() {
     let decode_old =
         |bytes: &[u8]| postcard::take_from_bytes::<(String, [u8; 32], Role)>(bytes).ok().map(|(head, _)| head.2);
     for role in [Role::Client, Role::Viewer, Role::Operator, Role::Admin] {
-        assert_eq!(decode_old(&postcard::to_allocvec(&ApiToken { role, ..token("t", None) }).unwrap()), Some(role));
+        assert_eq!(decode_old(&postcard::to_vec(&ApiToken { role, ..token("t", None) }).unwrap()), Some(role));
     }
 
     let grants: [&[u8]; 2] = [&[4, 1, 1, 9, 1, 1, 1, b'f', 0], &[4, 1, 0, 0, 1, 1, b'n', 1, b'p', 1, b's']];
     for (token, grant) in [restricted(), session(0)].into_iter().zip(grants) {
-        let bytes = postcard::to_allocvec(&token).unwrap();
+        let bytes = postcard::to_vec(&token).unwrap();
         assert!(bytes[1 + token.id.len() + token.secret_hash.len()..].starts_with(grant), "{bytes:?}");
         assert_eq!(postcard::from_bytes::<ApiToken>(&bytes).unwrap(), token);
         assert_eq!(decode_old(&bytes), None);
