@@ -4,7 +4,7 @@ import { reload } from "../api/http.js";
 import { route, setParams } from "../router.js";
 import { Fields } from "./fields.js";
 import { Button, ErrorNotice } from "./parts.js";
-import { html, useEffect, useRef, useState } from "./preact.js";
+import { html, useLayoutEffect, useRef, useState } from "./preact.js";
 
 /** A filter or a check runs once typing has paused for this long. */
 export const TYPING_PAUSE_MS = 300;
@@ -43,7 +43,8 @@ export function SubmitRow({ error, busy, label, kind = "primary", needs, childre
 export function Filters({ fields, params, button }) {
   const [values, setValues] = useState(params);
   const timer = useRef(0);
-  useEffect(() => () => clearTimeout(timer.current), []);
+  // The cleanup of a plain effect runs a frame later, when the timer could change the next view's parameters.
+  useLayoutEffect(() => () => clearTimeout(timer.current), []);
   // Other controls, such as a table's header, have parameters of their own.
   const apply = (/** @type {Values} */ next) =>
     setParams({ ...route.value.params, ...Object.fromEntries(fields.map(({ name }) => [name, next[name]])) });
