@@ -38,7 +38,7 @@ impl RocketMq {
     #[must_use]
     pub fn start(test: &str, options: &RocketMqOptions) -> Option<RocketMq> {
         let java =
-            Java::prepare(test, "rocketmq-5.5.0", &["RemotingProtocolServer", "RocketMqServer", "RocketMqTool"])?;
+            Java::prepare(test, "rocketmq-5.5.1", &["RemotingProtocolServer", "RocketMqServer", "RocketMqTool"])?;
         let name_server_port = free_port();
         let grpc_port = free_port();
 

@@ -2,4 +2,4 @@ module relay
 
 go 1.27
 
-require github.com/tencentcloud/tencentcloud-sdk-go/tencentcloud/common v1.3.235
+require github.com/tencentcloud/tencentcloud-sdk-go/tencentcloud/common v1.3.244
