@@ -41,6 +41,17 @@ impl PartialEq for Exclusions {
 
 impl Eq for Exclusions {}
 
+/// Removes a leading `*.`, a port and the brackets of an address, none of which the library understands.
+pub(crate) fn host_of(entry: &str) -> &str {
+    let entry = entry.strip_prefix("*.").unwrap_or(entry);
+    let host = match entry.rsplit_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() && entry.parse::<IpAddr>().is_err() => host,
+        _ => entry,
+    };
+
+    host.trim_matches(['[', ']'])
+}
+
 /// Returns false for an entry that the library would take for a domain, although no host can match it.
 pub(crate) fn is_supported(entry: &str) -> bool {
     let is_name = entry != "." && entry.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
@@ -85,7 +96,10 @@ mod tests {
             ("2001:db8::/32", "[2001:db8::1]", true),
             ("2001:db8::1", "[2001:db8:0::1]", true),
             ("2001:db8::1", "2001:db8::1", true),
+            ("[2001:db8::1]:443", "2001:db8::1", true),
+            ("*.corp.test:443", "id.corp.test", true),
         ] {
+            let entry = host_of(entry);
             assert!(is_supported(entry), "{entry}");
             assert_eq!(Exclusions::new(&[entry]).contains(host), expected, "{entry} {host}");
         }
@@ -93,7 +107,7 @@ mod tests {
 
     #[test]
     fn other_forms_are_not_understood() {
-        for entry in [".", "192.0.*", "<local>", "192.0.2.0/33", "http://a.test", "a.test:443", "a.test;b.test"] {
+        for entry in [".", "192.0.*", "<local>", "192.0.2.0/33", "http://a.test", "a.test:port", "a.test;b.test"] {
             assert!(!is_supported(entry), "{entry}");
         }
     }

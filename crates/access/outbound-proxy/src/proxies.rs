@@ -1,7 +1,7 @@
 //! Reads the proxy variables, and chooses the route to a host.
 
 use crate::{
-    exclusions::{Exclusions, is_local, is_supported},
+    exclusions::{Exclusions, host_of, is_local, is_supported},
     proxy::Proxy,
     route::Route,
 };
@@ -40,14 +40,14 @@ impl Proxies {
 
         let Some((variable, list)) = find(variables, EXCLUSIONS) else { return Ok(proxies) };
         let entries = list.split(|c: char| c == ',' || c.is_whitespace()).filter(|entry| !entry.is_empty());
-        let entries: Vec<&str> = entries.map(|entry| entry.strip_prefix("*.").unwrap_or(entry)).collect();
+        let entries: Vec<&str> = entries.map(host_of).collect();
         proxies.exclusions = Some(Exclusions::new(&entries));
 
         for (number, entry) in (1..).zip(entries) {
             if is_enabled && !is_supported(entry) {
                 proxies.warnings.push(format!(
                     "entry {number} of {variable} is ignored; use a domain, an address or a network such as \
-                     10.0.0.0/8, without a port"
+                     10.0.0.0/8"
                 ));
             }
         }
