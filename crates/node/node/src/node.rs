@@ -346,9 +346,14 @@ impl Startup {
 
         // Opening the store already writes to it.
         let addresses = self.known_addresses(me, &founding);
-        let checked =
-            stop.run_until_cancelled(older_members::check(&self.mesh, &founding.cluster_id, &addresses)).await;
-        checked.ok_or(StartError::Stopped)??;
+        let is_converted = !self.directory.needs_conversion();
+        let check = async {
+            if !is_converted {
+                older_members::wait_for_any(&self.mesh, &self.config.node.name, &addresses).await;
+            }
+            older_members::check(&self.mesh, &founding.cluster_id, &addresses, is_converted).await
+        };
+        stop.run_until_cancelled(check).await.ok_or(StartError::Stopped)??;
         crate::rollback::check_conversion(&self.config, &self.directory)?;
 
         let store = Arc::new(Store::open(&self.directory, settings::store(&self.config))?);

@@ -91,13 +91,21 @@ pub enum StartError {
     #[error(
         "this release cannot run beside {members}: they run a release before {MIN_ROLLING_RELEASE}, or \
          cluster.keep_way_back holds them below stored format {MIN_SERVING_FORMAT}. \
-         If this node has run this release before, stop or upgrade those members, and start it again. Otherwise its data is \
-         unchanged: start its former binary again. Then either upgrade all members to {MIN_ROLLING_RELEASE} first, and finish that upgrade by restarting \
-         them without cluster.keep_way_back; or stop all members, and then start them all on this release without that key"
+         {}",
+        if *is_converted {
+            "This node's data is already converted: stop all members, and then start them all on this release without \
+             that key"
+        } else {
+            "This node's data is unchanged: start its former binary again. Then either upgrade the cluster to each \
+             release in turn, and finish each upgrade by restarting the members without that key; or stop all members, \
+             and then start them all on this release without that key"
+        }
     )]
     OlderMembers {
         /// The names of those members.
         members: String,
+        /// True if this node's former release can no longer open its data.
+        is_converted: bool,
     },
     /// The data is from before the minimum serving format, and this node must not convert it.
     #[error(

@@ -80,7 +80,7 @@ pub async fn bootstrap_or_join(
             }
             BootstrapDecision::JoinExisting { cluster_id, node } => {
                 let addresses: Vec<String> = answers.iter().map(|answer| answer.seed.clone()).collect();
-                older_members::check(mesh, &cluster_id, &addresses).await?;
+                older_members::check(mesh, &cluster_id, &addresses, false).await?;
 
                 // If this node is one of the bootstrap members but the others finished first, it recomputes their
                 // bootstrap plan. Otherwise it sends a join request.

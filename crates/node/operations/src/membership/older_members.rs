@@ -14,6 +14,8 @@ use rollcall_types::formats::MIN_SERVING_FORMAT;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
 
+/// How long a node waits for any member before it converts its data. A new pod's network may not be ready at once.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for one response. A member that misses it counts as stopped.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for a member of the previous release that is still starting, and cannot report its format yet.
@@ -22,11 +24,30 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How often the members are checked again while the cluster lacks the format.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Returns when another node responds at one of these addresses, or when their silence suggests that the whole cluster
+/// is stopped.
+pub async fn wait_for_any(mesh: &Mesh, own_name: &str, addresses: &BTreeSet<String>) {
+    let deadline = Instant::now() + FIRST_RESPONSE_TIMEOUT;
+
+    while !addresses.is_empty() && Instant::now() < deadline {
+        let hellos: Vec<_> = addresses.iter().map(|address| mesh.hello(address, RESPONSE_TIMEOUT)).collect();
+        let hellos = join_all(hellos).await;
+
+        // The seeds may include this node.
+        let mut nodes = hellos.iter().flatten().flat_map(|hello| payload::decode_with_tail::<Hello, u8>(hello));
+        if nodes.any(|(hello, _)| hello.name.0 != own_name) {
+            return;
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
 /// Fails if one of these addresses has a running member of the cluster that cannot write the minimum serving format.
 pub async fn check(
     mesh: &Mesh,
     cluster_id: &str,
     addresses: impl IntoIterator<Item = &String>,
+    is_converted: bool,
 ) -> Result<(), StartError> {
     let checks: Vec<_> = addresses.into_iter().map(|address| find_older_member(mesh, cluster_id, address)).collect();
     let members: BTreeSet<String> = join_all(checks).await.into_iter().flatten().collect();
@@ -34,7 +55,7 @@ pub async fn check(
     if members.is_empty() {
         return Ok(());
     }
-    Err(StartError::OlderMembers { members: Vec::from_iter(members).join(", ") })
+    Err(StartError::OlderMembers { members: Vec::from_iter(members).join(", "), is_converted })
 }
 
 /// Returns when [`check`] fails for a current member, which may have been unreachable or unknown at start-up.
@@ -48,7 +69,7 @@ pub async fn watch(mesh: &Mesh, cluster_id: &str, groups: &Groups, known: &BTree
         );
 
         // Once the format is adopted, it is the older member that cannot continue.
-        if let Err(error) = check(mesh, cluster_id, &addresses).await
+        if let Err(error) = check(mesh, cluster_id, &addresses, true).await
             && !groups.has_serving_format()
         {
             return error;

@@ -29,7 +29,10 @@ impl Member {
     }
 
     fn start(self, name: &str) -> (Mesh, String) {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        self.start_on(TcpListener::bind("127.0.0.1:0").unwrap(), name)
+    }
+
+    fn start_on(self, listener: TcpListener, name: &str) -> (Mesh, String) {
         let address = listener.local_addr().unwrap().to_string();
         let mut config = MeshConfig::new(listener, address.clone(), "test".to_owned(), NodeName(name.to_owned()));
         config.secret = Some("a secret".to_owned());
@@ -43,7 +46,7 @@ impl Member {
         member.identify(NodeId(1), self.cluster_id.to_owned());
         let (starting, _) = Member::writing(None).start("new");
 
-        older_members::check(&starting, CLUSTER_ID, [&address]).await
+        older_members::check(&starting, CLUSTER_ID, [&address], false).await
     }
 }
 
@@ -87,10 +90,30 @@ async fn a_member_below_the_serving_format_is_named_with_both_ways_forward() {
     for (format_in_hello, writes) in [(None, None), (None, Some(9)), (Some(MIN_SERVING_FORMAT), Some(9))] {
         let message = Member { format_in_hello, ..Member::writing(writes) }.check().await.unwrap_err().to_string();
 
-        for words in ["beside old", "upgrade all members to 0.6.0 first", "stop all members"] {
+        for words in ["beside old", "data is unchanged", "each release in turn", "stop all members"] {
             assert!(message.contains(words), "{writes:?}: {message}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_member_that_is_unreachable_at_first_is_found_before_the_conversion() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let addresses = [listener.local_addr().unwrap().to_string()].into();
+    let (starting, _) = Member::writing(None).start("new");
+
+    let check = async {
+        older_members::wait_for_any(&starting, "new", &addresses).await;
+        older_members::check(&starting, CLUSTER_ID, &addresses, false).await
+    };
+    let late_start = async {
+        // Nothing accepts connections yet, so this check takes as long as one unanswered request.
+        older_members::check(&starting, CLUSTER_ID, &addresses, false).await.unwrap();
+        Member::writing(None).start_on(listener, "old")
+    };
+
+    let (checked, _member) = tokio::join!(check, late_start);
+    assert!(matches!(checked, Err(StartError::OlderMembers { .. })));
 }
 
 #[tokio::test]

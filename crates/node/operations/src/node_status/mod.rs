@@ -30,7 +30,7 @@ use rollcall_proto::Kind;
 use rollcall_quota::FileBudget;
 use rollcall_serving::Member;
 use rollcall_storage::next_tick;
-use rollcall_types::{InboxGroup, formats};
+use rollcall_types::InboxGroup;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(5);

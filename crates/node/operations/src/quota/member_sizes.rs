@@ -11,7 +11,7 @@ use rollcall_proto::Kind;
 use rollcall_quota::{INBOX_BYTES_DEFAULT_MIN, Limits, RetainedSize, default_inbox_bytes};
 use rollcall_raft::Replication;
 use rollcall_storage::next_tick;
-use rollcall_types::{Incarnation, NodeId, NodeSize, formats};
+use rollcall_types::{Incarnation, NodeId, NodeSize};
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use reading::Reading;
-use report::{Report, ReportRequest};
+use report::Report;
 use rollcall_contracts::{ClusterStatistics, FleetHistory, Load, Statistics, StatisticsQuery, wall_clock};
 use rollcall_proto::Kind;
 use rollcall_raft::Replication;

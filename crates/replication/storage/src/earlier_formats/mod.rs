@@ -1,13 +1,13 @@
 //! Converts a data directory from before format 10, which has the logs of its partitions in sled. It runs while the
 //! store opens, before anything else writes.
 //!
-//! 1. The entries of all partitions are copied to the journal. Without log metadata, they are not a log yet.
-//! 2. The directory's header gets a version that earlier releases reject.
+//! 1. The directory's header gets a version that earlier releases reject. They would take a partial copy for a log.
+//! 2. The entries of all partitions are copied to the journal. Without log metadata, they are not a log yet.
 //! 3. One commit stores the log metadata of all partitions in the journal.
 //! 4. Their sled trees are marked as retired, and emptied.
 //!
 //! A log is in the journal exactly if the journal has its metadata. So after a crash, the conversion starts again at
-//! step 1 or 4. Release 0.6.0 took the same steps for one partition at a time, and may have left them unfinished.
+//! step 2 or 4. Release 0.6.0 took the same steps for one partition at a time, and may have left them unfinished.
 
 #[cfg(test)]
 mod tests;
@@ -121,10 +121,12 @@ pub(crate) fn convert(
         }
     }
 
-    copy_logs(directory, &unmoved, journal, after_write).map_err(io)?;
+    ensure_room(directory, &unmoved).map_err(io)?;
 
     directory.enable_partition_journal().map_err(|error| io(io::Error::other(error)))?;
     after_write();
+
+    unmoved.iter().try_for_each(|log| log.copy_entries(journal, after_write)).map_err(io)?;
 
     switch_logs(&unmoved, journal).map_err(io)?;
     after_write();
@@ -139,12 +141,8 @@ pub(crate) fn convert(
     Ok(())
 }
 
-fn copy_logs(
-    directory: &DataDirectory,
-    logs: &[&SledLog],
-    journal: &mut Appender,
-    after_write: &mut dyn FnMut(),
-) -> io::Result<()> {
+/// Fails while the former release can still start, unless the disk has room for the copy.
+fn ensure_room(directory: &DataDirectory, logs: &[&SledLog]) -> io::Result<()> {
     if logs.is_empty() {
         return Ok(());
     }
@@ -154,11 +152,12 @@ fn copy_logs(
         bytes += value?.len() as u64;
     }
 
-    // A copy that fills the disk would also keep the former release from starting.
-    ensure_room_for_copy(directory.path(), bytes)?;
-    tracing::info!(bytes, "converting the data of an earlier release");
+    // An interrupted copy keeps its space, so the first attempt needs room for a second one.
+    let copies = if directory.needs_conversion() { 2 } else { 1 };
+    ensure_room_for_copy(directory.path(), copies * bytes)?;
 
-    logs.iter().try_for_each(|log| log.copy_entries(journal, after_write))
+    tracing::info!(bytes, "converting the data of an earlier release");
+    Ok(())
 }
 
 fn switch_logs(logs: &[&SledLog], journal: &mut Appender) -> io::Result<()> {

@@ -183,6 +183,16 @@ async fn a_power_cut_at_any_step_loses_nothing_and_the_conversion_then_completes
 }
 
 #[test]
+fn a_directory_that_an_earlier_release_accepts_has_no_part_of_the_copy() {
+    let steps = steps_of_a_conversion("0.5.0");
+    let journal = |files: &Files| mixed(&Files::new(), "journal/", files);
+
+    // The first two steps are before the conversion.
+    let copying = steps.iter().skip(2).find(|files| journal(files) != journal(&steps[1])).unwrap();
+    assert!(!DataDirectory::open(directory_with(copying).path()).unwrap().needs_conversion());
+}
+
+#[test]
 fn the_loss_of_either_store_is_detected_after_the_conversion() {
     let steps = steps_of_a_conversion("0.5.0");
     let converted = steps.last().unwrap();

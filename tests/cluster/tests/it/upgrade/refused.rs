@@ -45,7 +45,7 @@ fn assert_names_both_ways(cluster: &mut Cluster, place: usize) {
     assert!(!cluster.nodes[place].ended(STOPPED_WITHIN).success());
 
     let log = cluster.nodes[place].log_end();
-    for part in ["cannot run beside n1, n2", "upgrade all members to 0.6.0 first", "or stop all members"] {
+    for part in ["cannot run beside n1, n2", "to each release in turn", "or stop all members"] {
         assert!(log.contains(part), "no `{part}` in {log}");
     }
 }
