@@ -345,6 +345,7 @@ impl Startup {
         tracing::info!(node = %me, cluster = %founding.cluster_id, "starting as a cluster member");
 
         // Opening the store already writes to it.
+        crate::rollback::check_conversion(&self.config, &self.directory)?;
         let addresses = self.known_addresses(me, &founding);
         let is_converted = !self.directory.needs_conversion();
         let check = async {
@@ -354,7 +355,6 @@ impl Startup {
             older_members::check(&self.mesh, &founding.cluster_id, &addresses, is_converted).await
         };
         stop.run_until_cancelled(check).await.ok_or(StartError::Stopped)??;
-        crate::rollback::check_conversion(&self.config, &self.directory)?;
 
         let store = Arc::new(Store::open(&self.directory, settings::store(&self.config))?);
         let introducing = self.rejoin_client(me, &founding, &store, addresses)?;

@@ -1,7 +1,7 @@
 //! The limit that `cluster.keep_way_back` puts on the stored format.
 
 use rollcall_config::Config;
-use rollcall_operations::StartError;
+use rollcall_operations::errors::StartError;
 use rollcall_storage::DataDirectory;
 use rollcall_types::formats::MIN_SERVING_FORMAT;
 

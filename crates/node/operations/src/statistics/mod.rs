@@ -22,7 +22,6 @@ use tokio::time::{Instant, sleep};
 
 /// How far back a query looks for the newest point of the finest resolution.
 const RECENT_MS: u64 = 60_000;
-const HOUR_MS: u64 = 3_600_000;
 
 pub struct LoadSampler {
     node_name: String,
