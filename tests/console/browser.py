@@ -154,9 +154,17 @@ class Browser:
                 for option in value:
                     self.one(f"{selector}[value='{option}']").click()
             elif field.tag_name == "select":
-                self.one(f"{selector} option[value='{value}']").click()
+                self.option(selector, value).click()
             else:
                 field.send_keys(Keys.CONTROL, "a", Keys.NULL, value)
+
+    def option(self, selector, value):
+        """Waits for an option of a select. Preact omits the `value` attribute if it equals the text."""
+
+        def matching():
+            return [option for option in self.all(f"{selector} option") if option.get_property("value") == str(value)]
+
+        return awaited(f"{selector} has the option {value!r}", matching)[0]
 
     def submit(self, label, **values):
         """Fills in the open dialog, submits it and waits until it closes."""
