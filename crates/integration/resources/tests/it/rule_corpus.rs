@@ -2,7 +2,6 @@
 
 use crate::integration::{output, record};
 use rollcall_resources::integration::{RuleDialect, RuleOutput, RuleStatement, sample_topic, test_statement};
-use rollcall_resources::{ResourceKind, RuleKind};
 use rollcall_types::ClientId;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -181,7 +181,7 @@ mod tests {
             sizes.replace(Smallest { size: with_memory(smallest_gib), is_complete: true });
 
             let expected = RetainedSize { messages: mib << 12, bytes: mib << 20 };
-            assert_eq!(sizes.retained_size(&Limits::default(), 6, false), expected);
+            assert_eq!(sizes.retained_size(&Limits::default(), 6), expected);
         }
     }
 

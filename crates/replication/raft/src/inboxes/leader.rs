@@ -293,7 +293,7 @@ mod tests {
             None
         }
 
-        fn retained_limits(&self, _: bool) -> RetainedLimits {
+        fn retained_limits(&self) -> RetainedLimits {
             RetainedLimits::default()
         }
 

@@ -5,7 +5,7 @@ use rollcall_contracts::{
     RetainError, RetainedPosition, RetainedPublisher, RetainedReadError, RetainedStore as _, TopicSelection,
     WritePosition,
 };
-use rollcall_types::{Epoch, Message, MessageProperties, QoS, formats};
+use rollcall_types::{Epoch, Message, MessageProperties, QoS};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout};
 

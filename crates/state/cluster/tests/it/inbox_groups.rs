@@ -3,7 +3,7 @@
 use crate::{access::Cluster, notation::directory};
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, NodeAddresses};
 use rollcall_test_stored_bytes::hold_in;
-use rollcall_types::{GroupId, InboxGroup, NodeId, NodeName, PartitionId, formats};
+use rollcall_types::{GroupId, InboxGroup, NodeId, NodeName, PartitionId};
 
 const PARTITION: PartitionId = PartitionId(0);
 const INBOXES: InboxGroup = InboxGroup(0);

@@ -11,7 +11,7 @@ use rollcall_presence::{
     PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Refusal, ReplacedClaim,
     SESSION_NEVER_EXPIRES_S, Transition, UnpackedConnectionDetails, invariants::check,
 };
-use rollcall_test_stored_bytes::{decode, encode, hold, hold_in, hold_variants, stored_in};
+use rollcall_test_stored_bytes::{encode, hold, hold_in, hold_variants, stored_in};
 use rollcall_types::{
     ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, Message, MessageProperties, NodeId,
     OperationNumber, PartitionId, Protocol, QoS, Will,
@@ -315,8 +315,8 @@ fn replaying_a_format_1_log_gives_the_format_2_snapshot() {
 fn the_format_1_snapshot_is_still_readable() {
     let name = "the state after the log, from index 10 on".to_owned();
     let bytes = stored_in(1, "snapshot", &[(name, Vec::new())]).remove(0);
-    let old: PartitionStateV1 = decode(&bytes);
-    assert_eq!(encode(&old), bytes, "the snapshot is read as something else");
+    let (old, rest) = postcard::take_from_bytes::<PartitionStateV1>(&bytes).unwrap();
+    assert!(rest.is_empty(), "the snapshot is read as something else");
 
     let mut read = PartitionState::from(old).with_shared_details();
     let mut made = after_the_log();

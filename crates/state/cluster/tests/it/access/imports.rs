@@ -1,13 +1,12 @@
 //! Imports of users and policies, and upgrades of foreign password hashes.
 
-use crate::access::{Cluster, by, refused};
+use crate::access::{Cluster, refused};
 use rollcall_cluster::{
     ClusterChange, ClusterOutcome, ClusterRefusal, HashUpgrade, ManagedChange, POLICIES_MAX_FORMAT_7, PasswordHash,
-    Policy, PolicyImport, PolicySet, RestoreStep, RestoredItem, Role, ScramKeys, USERS_MAX_FORMAT_7, User,
-    UserCredentials, UserImport, mark_foreign_hash,
+    Policy, PolicyImport, PolicySet, ScramKeys, USERS_MAX_FORMAT_7, UserCredentials, UserImport, mark_foreign_hash,
 };
 use rollcall_test_stored_bytes::hold_in;
-use rollcall_types::{BackupId, NodeId};
+use rollcall_types::NodeId;
 
 fn with_format_7() -> Cluster {
     let mut cluster = Cluster::new();

@@ -3,10 +3,9 @@
 use crate::access::{Cluster, refused, token};
 use rollcall_cluster::{
     ApiToken, ClusterChange, ClusterOutcome, ClusterRefusal, FLEET_KIND, ManagedChange, ResourceBody, ResourceContent,
-    ResourceKey, ResourcePut, RestoreStep, RestoredItem, Restriction, Role, SIGN_INS_PER_PERSON_MAX, Scope, SignIn,
-    TOKENS_MAX,
+    ResourceKey, ResourcePut, RestoredItem, Restriction, Role, SIGN_INS_PER_PERSON_MAX, Scope, SignIn, TOKENS_MAX,
 };
-use rollcall_types::{BackupId, NodeId, WallTime};
+use rollcall_types::{NodeId, WallTime};
 use std::{collections::BTreeSet, sync::Arc};
 
 fn with_format(version: u8) -> Cluster {
@@ -32,7 +31,7 @@ fn session(number: u64) -> ApiToken {
 }
 
 #[test]
-fn format_8_neither_stores_nor_decodes_a_restricted_token() {
+fn a_restricted_token_is_not_decoded_as_an_unrestricted_one() {
     let decode_old =
         |bytes: &[u8]| postcard::take_from_bytes::<(String, [u8; 32], Role)>(bytes).ok().map(|(head, _)| head.2);
     for role in [Role::Client, Role::Viewer, Role::Operator, Role::Admin] {
@@ -45,8 +44,6 @@ fn format_8_neither_stores_nor_decodes_a_restricted_token() {
         assert!(bytes[1 + token.id.len() + token.secret_hash.len()..].starts_with(grant), "{bytes:?}");
         assert_eq!(postcard::from_bytes::<ApiToken>(&bytes).unwrap(), token);
         assert_eq!(decode_old(&bytes), None);
-
-        let items = vec![RestoredItem::Token(token.clone())];
     }
 }
 

@@ -2,8 +2,8 @@
 
 use crate::access::{Cluster, by};
 use rollcall_cluster::{
-    ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, HashUpgrade, PasswordHash, PasswordVerifier,
-    RestoreStep, Role, User, UserCredentials, UserVerifier, VerifierChange, WrappedVerifierKey,
+    ClusterChange, ClusterState, HashUpgrade, PasswordHash, PasswordVerifier, RestoreStep, Role, User, UserCredentials,
+    UserVerifier, VerifierChange, WrappedVerifierKey,
 };
 use rollcall_test_stored_bytes::hold_in;
 use rollcall_types::{BackupId, NodeId};
