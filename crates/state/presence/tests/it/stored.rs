@@ -11,7 +11,7 @@ use rollcall_presence::{
     PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Refusal, ReplacedClaim,
     SESSION_NEVER_EXPIRES_S, Transition, UnpackedConnectionDetails, invariants::check,
 };
-use rollcall_test_stored_bytes::{encode, hold, hold_in, hold_variants, stored_in};
+use rollcall_test_stored_bytes::{decode, encode, hold, hold_in, hold_variants, stored_in};
 use rollcall_types::{
     ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, Message, MessageProperties, NodeId,
     OperationNumber, PartitionId, Protocol, QoS, Will,

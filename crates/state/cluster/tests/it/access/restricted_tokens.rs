@@ -3,7 +3,7 @@
 use crate::access::{Cluster, refused, token};
 use rollcall_cluster::{
     ApiToken, ClusterChange, ClusterOutcome, ClusterRefusal, FLEET_KIND, ManagedChange, ResourceBody, ResourceContent,
-    ResourceKey, ResourcePut, RestoredItem, Restriction, Role, SIGN_INS_PER_PERSON_MAX, Scope, SignIn, TOKENS_MAX,
+    ResourceKey, ResourcePut, Restriction, Role, SIGN_INS_PER_PERSON_MAX, Scope, SignIn, TOKENS_MAX,
 };
 use rollcall_types::{NodeId, WallTime};
 use std::{collections::BTreeSet, sync::Arc};
