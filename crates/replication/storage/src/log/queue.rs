@@ -286,7 +286,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::entry_cache::EntryCache;
+    use crate::log::{entry_cache::EntryCache, record::LogMetadata};
     use futures_util::FutureExt as _;
     use rollcall_types::GroupId;
 
