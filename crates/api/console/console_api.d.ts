@@ -1782,6 +1782,7 @@ declare namespace Api {
     "errors": Array<Api.SheetError>;
     "existing_devices": number;
     "existing_users": number;
+    "foreign_sessions"?: number;
     "users": number;
     "warnings": Array<string>;
   };
