@@ -74,7 +74,7 @@ mod tests {
             let length = stream.read(&mut request).await.unwrap();
             let request = std::str::from_utf8(&request[..length]).unwrap();
             assert!(request.starts_with("GET /client-id/a%2Fb/status HTTP/1.1\r\n"), "{request}");
-            assert!(request.contains("\r\nAuthorization: Basic dXNlcjA6c2VjcmV0MA==\r\n"), "{request}");
+            assert!(request.contains("\r\nauthorization: Basic dXNlcjA6c2VjcmV0MA==\r\n"), "{request}");
             stream.write_all(answer.as_bytes()).await.unwrap();
         })
         .await;

@@ -45,7 +45,7 @@ fn bench_status_measures_any_url_and_reports_json() {
 
     let refused = run(&["bench", "status", "--url", "ftp://127.0.0.1:1", "--duration", "1s"]);
     assert_eq!(refused.status.code(), Some(1));
-    assert!(complaint(&refused).contains("only http and https are supported"), "{refused:?}");
+    assert!(complaint(&refused).contains("it must begin with http:// or https://"), "{refused:?}");
 }
 
 #[test]

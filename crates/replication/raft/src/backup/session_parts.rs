@@ -311,8 +311,13 @@ mod tests {
     #[test]
     fn session_backup_encoding_is_stable() {
         let written = backed_up(&two_sessions());
-        assert_eq!(stored_in(6, "backup-sessions", &[("a part", written[0].clone())]), written);
-        assert_eq!(decode_sessions_part(&written[0], AT), Ok((two_sessions(), [0, 0])));
+        let stored = stored_in(6, "backup-sessions", &[("a part", written[0].clone())]);
+
+        // Earlier releases wrote the same bytes after a lower version.
+        assert_eq!((written.len(), &stored[0][1..]), (1, &written[0][1..]));
+        for part in [&stored[0], &written[0]] {
+            assert_eq!(decode_sessions_part(part, AT), Ok((two_sessions(), [0, 0])));
+        }
     }
 
     #[test]
@@ -339,9 +344,12 @@ mod tests {
 
         let written = parts.next_part(|_| MessageLookup::NotLoaded).unwrap();
         assert!(parts.is_done() && decode_sessions_part(&written, AT).is_ok());
-        assert_eq!(decode_source_state(&written), Ok(Some((Arc::from("in"), source))));
+        assert_eq!(decode_source_state(&written), Ok(Some((Arc::from("in"), source.clone()))));
         assert_eq!(decode_source_state(&backed_up(&two_sessions())[0]), Ok(None));
-        assert_eq!(stored_in(8, "backup-source", &[("a part", written.clone())]), [written]);
+
+        let stored = stored_in(8, "backup-source", &[("a part", written.clone())]);
+        assert_eq!(stored[0][1..], written[1..]);
+        assert_eq!(decode_source_state(&stored[0]), Ok(Some((Arc::from("in"), source))));
     }
 
     #[test]

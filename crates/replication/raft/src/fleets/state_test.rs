@@ -291,7 +291,9 @@ fn fleets_keep_their_bytes() {
     let stored = stored_in(8, "partition-fleets", &written);
     assert!(stored.iter().all(|bytes| bytes[0] == 8));
     assert_eq!(Partition::decode_command(&stored[0]).unwrap(), entry);
-    assert_eq!(PartitionOutcome::decode(&stored[1]).unwrap(), outcome);
+
+    // An outcome is neither stored nor sent to another node.
+    assert_eq!(PartitionOutcome::decode(&written[1].1).unwrap(), outcome);
 
     let decoded = Partition::decode(&stored[2]).unwrap();
     assert_eq!((&decoded.fleets, decoded.presence.feed()), (&log.state.fleets, log.state.presence.feed()));

@@ -272,6 +272,7 @@ async fn an_outdated_copy_does_not_count_towards_a_majority() {
     let directories = [copy.stop(), other.stop(), without_log.stop()];
     fs::write(directories[0].join("starts"), "1\n").unwrap();
     fs::write(directories[2].join("starts"), "2\n").unwrap();
+    fs::remove_file(directories[2].join("journal-witness")).unwrap();
     assert_eq!(salvaged(&directories[..2]).status(FIRST), GroupStatus::Complete);
 
     // The final directory of n1 has lost the log, and its copy cannot stand in for it.
