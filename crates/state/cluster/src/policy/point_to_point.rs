@@ -20,9 +20,10 @@ pub fn names_point_to_point(pattern: &str) -> bool {
     pattern.split('/').nth(1) == Some("p2p")
 }
 
-/// A wildcard in a policy covers the level `p2p`. A variable does not, because a client could name itself `p2p`.
+/// A wildcard in a policy covers the level `p2p`, unless a variable comes before it: `${Username}/#` is meant for the
+/// client's own topics. Nor does a variable cover that level, because a client could name itself `p2p`.
 pub(super) fn policy_covers_point_to_point(pattern: &str) -> bool {
-    pattern.split('/').nth(1).is_none_or(|level| !level.contains("${"))
+    names_point_to_point(pattern) || !pattern.split('/').take(2).any(|level| level.contains("${"))
 }
 
 #[cfg(test)]

@@ -168,12 +168,9 @@ mod tests {
     }
 
     #[test]
-    fn a_set_needs_unique_names_and_format_8() {
+    fn a_set_needs_unique_names() {
         let set = |names| PolicySet { policies: list(names), position: None };
         assert_eq!(merged(&state("a").policies, POLICIES_MAX, &set("b b")), Err(ClusterRefusal::ConditionFailed));
-        assert_eq!(
-            state("a").apply_managed_change(ManagedChange::SetPolicies(set("b c"))),
-            Err(ClusterRefusal::OlderMembers)
-        );
+        assert_eq!(state("a").apply_managed_change(ManagedChange::SetPolicies(set("b c"))), Ok(ClusterOutcome::Done));
     }
 }

@@ -306,6 +306,15 @@ fn an_acl_allows_point_to_point_messages_only_if_it_names_them() {
 }
 
 #[test]
+fn a_policy_for_own_topics_allows_point_to_point_messages_only_if_it_names_them() {
+    for (pattern, allowed) in [("${ClientId}/#", false), ("${ClientId}/+/+", false), ("${ClientId}/p2p/#", true)] {
+        let policies = CompiledPolicies::new(&[rule("own", Effect::Allow, &[Action::Pub], &[pattern])], Effect::Deny);
+        let decision = policies.decide(&AccessRequest { client_id: Some("a"), ..request(Action::Pub, "a/p2p/b") });
+        assert_eq!(decision.allowed, allowed, "{pattern}");
+    }
+}
+
+#[test]
 fn the_level_p2p_cannot_come_from_a_variable() {
     let own = rule("own", Effect::Allow, &[Action::Pub], &["trucks/${ClientId}/#"]);
     let policies = CompiledPolicies::new(&[own], Effect::Deny);
