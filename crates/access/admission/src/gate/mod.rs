@@ -443,6 +443,10 @@ impl rollcall_contracts::Admission for Admission {
         !self.is_deleted(account)
     }
 
+    fn has_user(&self, username: &str) -> bool {
+        self.users.user(username).is_some()
+    }
+
     fn is_credential_replaced(&self, account: &Account) -> bool {
         match account.credential {
             Some(Credential::Password(_)) => self.password_status(account) == Some(PasswordStatus::Replaced),

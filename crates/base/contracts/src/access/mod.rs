@@ -239,6 +239,11 @@ pub trait Admission: Send + Sync + 'static {
     /// Returns false if the user no longer exists, such as a stored user that was deleted after it connected.
     fn account_exists(&self, account: &Account) -> bool;
 
+    /// Returns true if the cluster stores a user with this name.
+    fn has_user(&self, _username: &str) -> bool {
+        false
+    }
+
     /// Returns true if the password or signing key of the login is no longer valid. The user and its session stay.
     fn is_credential_replaced(&self, _account: &Account) -> bool {
         false

@@ -127,7 +127,7 @@ fn disabling_or_deleting_disconnects_the_device(cluster: &Cluster) {
 fn an_identity_reserves_its_client_id(cluster: &Cluster) {
     let other_user = user_connect(Version::V5, "tram").persistent(false);
     let (mut earlier, _) = arrive(cluster, 2, &other_user);
-    put(cluster, "device-identities/tram", &json!({"primary_key": KEY}));
+    put(cluster, "device-identities/tram?replace_sessions=true", &json!({"primary_key": KEY}));
 
     let (mut tram, _) = arrive(cluster, 2, &device("tram", KEY));
     assert_closed(&mut earlier, SESSION_TAKEN_OVER, WITHIN);

@@ -188,7 +188,10 @@ impl ConnectAuthorizer {
     ) -> Result<(), ConnectRefusal> {
         let last_claim = self.store.last_claim(client_id.clone()).await;
         let last_claim = last_claim.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
-        if !has_identity && last_claim.is_none_or(|claim| *claim.username == account.username) {
+
+        // A device that has never connected is often named like its user.
+        let names_other_user = client_id.as_str() != account.username && self.admission.has_user(client_id.as_str());
+        if !has_identity && !names_other_user && last_claim.is_none_or(|claim| *claim.username == account.username) {
             return Ok(());
         }
 

@@ -107,7 +107,8 @@ fn a_viewer_affects_no_other_client_although_a_policy_allows_everything() {
     lock.subscribe("locks/#").unwrap();
     cluster.connect(0, "offline").disconnect().unwrap();
     change(&cluster, "PUT", "device-identities/never-connected", &json!({"keyless": true}));
-    for id in ["lock", "offline", "never-connected"] {
+    super::add_user(&cluster, "meter-8", "client");
+    for id in ["lock", "offline", "never-connected", "meter-8"] {
         assert_eq!(connect(id).err(), Some(Refused::Code(0x87)), "{id}");
     }
 
