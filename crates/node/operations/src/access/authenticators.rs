@@ -173,7 +173,8 @@ fn build_jwt(jwt: &JwtConfig) -> Result<Jwt, SectionError> {
     let rules = claim_rules(field, &jwt.claims, &jwt.username_claim, &jwt.acl_claim, jwt.leeway_s)?;
     let keys = match jwt.algorithm {
         JwtAlgorithm::Hmac => {
-            let secret = jwt.secret.as_ref().ok_or_else(|| SectionError("set secret or secret_file".to_owned()))?;
+            let missing = || SectionError("set secret or secret_file, or choose another algorithm".to_owned());
+            let secret = jwt.secret.as_ref().ok_or_else(missing)?;
             let written = if jwt.secret_base64 { HmacSecretEncoding::Base64 } else { HmacSecretEncoding::Plain };
             VerifyingKeys::hmac(secret.reveal(), written)?
         }
