@@ -4,7 +4,9 @@ use rollcall_contracts::StatusError;
 use rollcall_raft::{ReadPointQuery, ReadPointResult, WriteFault};
 use rollcall_test_simulation::{Faults, Setting, World, ms};
 use rollcall_types::{GroupId, NodeId, PartitionId};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::cell::Cell;
+use std::panic::{self, AssertUnwindSafe, catch_unwind};
+use std::sync::Once;
 
 #[test]
 fn a_node_whose_disk_fails_stops_serving_and_the_others_go_on() {
@@ -118,6 +120,22 @@ fn brief_disk_stalls_block_queries_but_not_lease_renewals() {
     world.conclude();
 }
 
+/// Returns the number of panics on this thread. They include those in tasks, which the runtime catches.
+fn panics() -> usize {
+    thread_local!(static PANICS: Cell<usize> = const { Cell::new(0) });
+    static HOOK: Once = Once::new();
+
+    HOOK.call_once(|| {
+        let previous = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            PANICS.set(PANICS.get() + 1);
+            previous(info);
+        }));
+    });
+
+    PANICS.get()
+}
+
 /// Whether a run with these faults on every disk, and power lost everywhere again and again, was found out.
 fn found_out(seed: u64, faults: Faults) -> bool {
     let run = || {
@@ -135,7 +153,9 @@ fn found_out(seed: u64, faults: Faults) -> bool {
         !world.verdict().is_empty()
     };
 
-    catch_unwind(AssertUnwindSafe(run)).unwrap_or(true)
+    // A lost vote can fail an assertion in a Raft task before it changes the history.
+    let before = panics();
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or(true) || panics() > before
 }
 
 #[test]
