@@ -220,7 +220,7 @@ fn a_deleted_user_is_closed_and_every_change_is_recorded(cluster: &Cluster) {
 
     let older = json_of(&call(cluster, (1, ADMIN), "GET", &format!("audit?before={}", audit["next"]), &Value::Null));
     let actions: Vec<&str> = older["audit"].as_array().unwrap().iter().map(|one| text(one, "action")).collect();
-    assert_eq!((actions, text(&older["audit"][0], "by")), (vec!["set_user_password", "put_user"], "temp"));
+    assert_eq!((actions, text(&older["audit"][0], "by")), (vec!["set_user_password", "put_user"], "admin0"));
 }
 
 /// The first reads the audit log from its beginning.
