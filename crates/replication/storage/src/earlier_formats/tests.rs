@@ -210,5 +210,7 @@ fn the_loss_of_either_store_is_detected_after_the_conversion() {
     let folder = directory_with(&damaged[0]);
     let scratch = directory_with(&lost);
     let directory = StoppedDirectory::open(folder.path(), scratch.path()).unwrap();
-    assert!(directory.replica(PARTITIONS[0]).loss_after(None).is_some());
+    let replica = directory.replica(PARTITIONS[0]);
+    let (snapshot, _) = replica.snapshot(&mut Vec::new()).unwrap().unwrap();
+    assert!(replica.loss_after(snapshot.last_log_id).is_some());
 }
