@@ -114,7 +114,8 @@ async fn run_beyond_the_cache(seed: u64) -> Result<(), String> {
         }
     }
 
-    group.target.recover();
+    // A target that accepted an invalid record from the next leader would get it after later ones.
+    fail_partly(&group.target, String::new(), 0, chance);
     group.drain(120).await?;
 
     match group.check()? {
