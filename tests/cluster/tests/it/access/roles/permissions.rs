@@ -5,15 +5,18 @@ use crate::common::parsed;
 use rollcall_test_cluster::{
     Cluster,
     config::{ADMIN, OPERATOR, USER},
+    deadline,
     http::{self, basic},
     mqtt::{Connection, Refused, Version, user_connect},
 };
 use serde_json::json;
-use std::{collections::BTreeSet, net::SocketAddr, thread};
+use std::{collections::BTreeSet, net::SocketAddr, thread, time::Duration};
 
 const TABLE: &str = include_str!("permissions.txt");
 const NOT_AUTHORIZED: u8 = 0x87;
 const BAD_CREDENTIALS: u8 = 0x86;
+const SERVER_BUSY: u8 = 0x89;
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Row {
     expected: Vec<bool>,
@@ -86,11 +89,15 @@ impl Caller {
             connect = connect.will(topic, "1", 1, false);
         }
 
-        match Connection::connect(cluster.nodes[0].addresses.mqtt, &connect) {
-            Ok((connection, _)) => Some(connection),
-            Err(Refused::Code(NOT_AUTHORIZED | BAD_CREDENTIALS)) => None,
-            Err(other) => panic!("{}: {other:?}", self.name),
-        }
+        // All callers log in at once, and a busy machine sheds some of their password checks.
+        deadline::until(&self.name, LOGIN_TIMEOUT, || {
+            match Connection::connect(cluster.nodes[0].addresses.mqtt, &connect) {
+                Ok((connection, _)) => Ok(Some(connection)),
+                Err(Refused::Code(NOT_AUTHORIZED | BAD_CREDENTIALS)) => Ok(None),
+                Err(Refused::Code(SERVER_BUSY)) => Err("the server is busy".to_owned()),
+                Err(other) => panic!("{}: {other:?}", self.name),
+            }
+        })
     }
 
     /// Returns the rows whose result differs from this caller's column.
