@@ -150,7 +150,8 @@ class Release(unittest.TestCase):
 
     def check(self, *answers, version="0.7.0"):
         container = Rendered(upgrade=True).job("check-release")["spec"]["template"]["spec"]["containers"][0]
-        given = {"--version": [f"rollcall {version}\n"], "replicas": [(int(answer != "dry run"), answer) for answer in answers]}
+        replies = [(int(answer != "dry run"), answer) for answer in answers]
+        given = {"--version": [f"rollcall {version}\n"], "replicas": replies}
         return Run(container, **given)
 
     def test_an_old_cluster_fails_with_both_ways_forward(self):
