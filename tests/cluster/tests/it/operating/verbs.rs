@@ -134,7 +134,8 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
 
     admin.says(&["users", "set", "clerk", "--role", "admin"]);
     let (code, text) = set_role("clerk", "operator");
-    assert_eq!((code, text.as_str()), (Some(0), "clerk has role operator; the password is unchanged\n"));
+    let warning = "rollcall: warning: users.clerk: its role is lowered from admin to operator";
+    assert_eq!((code, text), (Some(0), format!("clerk has role operator; the password is unchanged\n{warning}\n")));
 
     let listed = clerk.says(&["users", "list"]);
     assert!(listed.lines().any(|line| line.starts_with("clerk") && line.ends_with("operator")), "{listed}");
