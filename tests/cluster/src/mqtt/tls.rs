@@ -24,11 +24,17 @@ pub static SERVER_CERTIFICATE: LazyLock<(Identity, String)> = LazyLock::new(|| {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(DnType::CommonName, "test authority");
+    params.key_usages = vec![rcgen::KeyUsagePurpose::KeyCertSign];
 
     let authority =
         CertifiedIssuer::self_signed(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
-    let certificate = CertificateParams::new(["localhost".to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
+
+    // Strict clients, such as aioquic, require this extension.
+    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.use_authority_key_identifier_extension = true;
+    let certificate = params.signed_by(&key, &authority).unwrap();
+
     (Identity { certificate: certificate.pem(), key: key.serialize_pem() }, authority.pem())
 });
 
