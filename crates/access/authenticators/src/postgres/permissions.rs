@@ -240,6 +240,13 @@ impl<'a> Permissions<'a> {
     /// A client without rows gets an empty list, so that a forgotten row opens nothing.
     pub(super) fn compile(mut self, denies_unmatched: bool) -> Result<CredentialRules, LoginError> {
         self.allow_replacements()?;
+
+        // `Topics::resource` has removed the rules that a client id with slashes must not fill.
+        if self.topics.client_id.contains('/') {
+            let allowing = self.rules.iter_mut().filter(|entry| entry.policy.effect == Effect::Allow);
+            allowing.for_each(|entry| entry.policy.client_id = Some("${ClientId}".to_owned()));
+        }
+
         if denies_unmatched {
             self.rules.push(Entry::from(Policy { name: "no_match".to_owned(), ..rule(Effect::Deny, BOTH) }));
         }

@@ -34,6 +34,13 @@ pub(super) enum IfUnknown {
     Anything,
 }
 
+pub(super) fn client_id_variables(parts: &[PatternToken]) -> impl Iterator<Item = Variable> {
+    parts.iter().filter_map(|part| match part {
+        PatternToken::Variable(variable) if variable.uses_client_id() => Some(*variable),
+        _ => None,
+    })
+}
+
 /// Splits a pattern into tokens. For a topic pattern, the caller must first strip a trailing `#`.
 pub(super) fn parse(pattern: &str, syntax: Syntax) -> Result<Vec<PatternToken>, PatternError> {
     if pattern.len() > PATTERN_BYTES_MAX {
@@ -238,7 +245,18 @@ impl TextPattern {
     }
 
     pub fn needs_client_id(&self) -> bool {
-        self.parts.iter().any(|part| matches!(part, PatternToken::Variable(variable) if variable.uses_client_id()))
+        client_id_variables(&self.parts).next().is_some()
+    }
+
+    /// Counts the slashes in the literals and variables, which are those of a matching text that no `*` matches.
+    pub fn slashes(&self, values: ClientInfo<'_>) -> usize {
+        let texts = self.parts.iter().filter_map(|part| match part {
+            PatternToken::Literal(text) => Some(&**text),
+            PatternToken::Variable(variable) => values.resolve(*variable),
+            _ => None,
+        });
+
+        texts.map(|text| text.matches('/').count()).sum()
     }
 }
 

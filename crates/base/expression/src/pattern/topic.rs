@@ -56,6 +56,16 @@ impl TopicPattern {
         }
     }
 
+    pub fn needs_client_id(&self) -> bool {
+        text::client_id_variables(&self.parts).next().is_some()
+    }
+
+    /// Returns true if the client id, or the part of it that the pattern uses, fills several topic levels.
+    pub fn client_id_spans_levels(&self, values: ClientInfo<'_>) -> bool {
+        let mut filled = text::client_id_variables(&self.parts).filter_map(|variable| values.resolve(variable));
+        filled.any(|value| value.contains('/'))
+    }
+
     /// Returns true if the pattern matches the given topic or, for a filter, every topic that the filter matches.
     ///
     /// A topic that starts with `$` is covered only by a pattern that starts with a literal, not with a wildcard or a

@@ -1,6 +1,6 @@
 //! Policies compiled for fast authorization decisions.
 
-use super::rule::Rule;
+use super::rule::{Rule, SlashedIds};
 use super::{Action, CredentialRules, Effect, Policy, PolicyError};
 use super::{confinement::Confinement, index::RuleIndex, isolation::OwnTopics, request::AccessRequest};
 use crate::Role;
@@ -124,10 +124,15 @@ impl CompiledPolicies {
         CompiledPolicies::new(policies, self.default_effect).confining(self.confinement.is_some())
     }
 
-    /// Until a cluster has stored the policies that keep its clients' access, its default policy stands in for them.
+    /// Until a cluster has stored the policies that keep its clients' access, its other policies stand in for them.
     #[must_use]
-    pub(crate) fn confining(self, is_confining: bool) -> Self {
-        CompiledPolicies { confinement: self.confinement.filter(|_| is_confining), ..self }
+    pub(crate) fn confining(mut self, is_confining: bool) -> Self {
+        if !is_confining {
+            self.confinement = None;
+            self.rules.iter_mut().for_each(|rule| rule.slashed_ids = SlashedIds::All);
+        }
+
+        self
     }
 
     /// Returns true if an ACL, or a policy with a variable in its topics, separates the user of this request from others.

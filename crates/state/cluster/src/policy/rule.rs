@@ -10,6 +10,17 @@ use std::net::IpAddr;
 /// EMQX's marker of a topic in which wildcards and placeholders are plain text.
 pub(super) const LITERAL_PREFIX: &str = "eq ";
 
+/// Which client ids may fill several topic levels of an allow rule. A client chooses its id, and `other/x` would reach
+/// a part of the topics of `other`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SlashedIds {
+    /// The user name, and ids whose slashes are all spelled out in the rule's client id pattern.
+    Named,
+    All,
+    /// All, and the rule allows nothing else. See [`Policy::keeps_slashed_ids`].
+    Only,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Rule {
     pub(super) name: Box<str>,
@@ -23,6 +34,7 @@ pub(super) struct Rule {
     pub(super) actions: [bool; 3],
     pub(super) username: Option<TextPattern>,
     pub(super) client_id: Option<TextPattern>,
+    pub(super) slashed_ids: SlashedIds,
     pub(super) network: Option<Network>,
     qos: [bool; 3],
     retain: RetainCondition,
@@ -67,6 +79,7 @@ impl Rule {
             actions: action_flags(policy),
             username: policy.username.as_deref().filter(|_| !is_for_anonymous).map(TextPattern::parse).transpose()?,
             client_id: policy.client_id.as_deref().map(TextPattern::parse).transpose()?,
+            slashed_ids: if policy.keeps_slashed_ids() { SlashedIds::Only } else { SlashedIds::Named },
             network: policy.ip.as_deref().map(Network::parse).transpose()?,
             qos,
             retain: policy.retain,
@@ -102,6 +115,7 @@ impl Rule {
             actions: action_flags(policy),
             username: None,
             client_id: None,
+            slashed_ids: SlashedIds::Named,
             network: None,
             qos: [true; 3],
             retain: RetainCondition::Both,
@@ -136,6 +150,7 @@ impl Rule {
         let for_topic = |(position, pattern): (usize, &TopicPattern)| match self.effect {
             Effect::Allow => {
                 pattern.covers(topic, values)
+                    && self.accepts_client_id(pattern, values)
                     && (self.point_to_point & (1 << position) != 0 || !request.is_point_to_point())
             }
             Effect::Deny => pattern.overlaps(topic, values),
@@ -151,6 +166,18 @@ impl Rule {
                     patterns.iter().enumerate().any(for_topic) || self.literals.iter().any(|literal| literal == topic)
                 }
             }
+    }
+
+    /// The client must match the rule.
+    fn accepts_client_id(&self, topic: &TopicPattern, values: ClientInfo<'_>) -> bool {
+        let is_spelled_out = |pattern: &TextPattern| pattern.slashes(values) == values.client_id.matches('/').count();
+        let is_named = || values.client_id == values.username || self.client_id.as_ref().is_some_and(is_spelled_out);
+
+        match self.slashed_ids {
+            SlashedIds::Named => !topic.client_id_spans_levels(values) || is_named(),
+            SlashedIds::All => true,
+            SlashedIds::Only => topic.client_id_spans_levels(values),
+        }
     }
 
     /// Returns true if the rule matches a connect request without a client id. An allow rule must allow at least one

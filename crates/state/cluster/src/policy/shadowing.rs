@@ -5,7 +5,7 @@
 //! where a policy names them.
 
 use super::{Action, Effect, Policy, RetainCondition, rule::Rule};
-use rollcall_expression::{ClientInfo, TextPattern};
+use rollcall_expression::{ClientInfo, TextPattern, TopicPattern};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Limits the pattern comparisons, which can grow quadratically. Policies beyond the limit are not reported.
@@ -31,7 +31,7 @@ struct Entry<'a> {
 /// Returns the unreachable policies in evaluation order.
 #[must_use]
 pub fn unreachable_policies(policies: &[Policy]) -> Vec<UnreachablePolicy> {
-    let entries: Vec<_> = policies.iter().filter_map(Entry::new).collect();
+    let entries: Vec<_> = policies.iter().filter(|policy| !policy.keeps_slashed_ids()).filter_map(Entry::new).collect();
     let last_anonymous = entries.iter().rposition(|entry| entry.rule.is_for_anonymous);
 
     // Long lists have a policy per user or client id, and such policies need not be compared with each other.
@@ -115,7 +115,13 @@ impl<'a> Entry<'a> {
             false => !serves_anonymous || self.rule.effect == Effect::Deny,
         };
 
+        // A policy that spells out the slashes of client ids allows what a wider one does not.
+        let adds_levels = later.client_id.contains(['/', '\0']) && later.client_id != self.client_id;
+        let withholds_levels =
+            self.rule.effect == Effect::Allow && self.rule.resources.iter().any(TopicPattern::needs_client_id);
+
         applies
+            && !(adds_levels && withholds_levels && later.rule.effect == Effect::Allow)
             && includes(&self.rule.username, &later.rule.username, &later.username)
             && includes(&self.rule.client_id, &later.rule.client_id, &later.client_id)
             && self.rule.network.is_none_or(|own| later.rule.network.is_some_and(|other| own.includes(other)))
@@ -185,6 +191,11 @@ mod tests {
             assert_eq!(unreachable(&[wide, narrow]), ["1 by 0"], "{wide} before {narrow}");
             assert!(unreachable(&[narrow, wide]).is_empty(), "{narrow} before {wide}");
         }
+    }
+
+    #[test]
+    fn a_policy_for_client_ids_with_slashes_is_reachable_after_one_for_all_ids() {
+        assert!(unreachable(&["a/${ClientId}/#", "id=*/* a/${ClientId}/#"]).is_empty());
     }
 
     #[test]

@@ -120,6 +120,53 @@ fn a_change_lifts_a_confinement_only_if_the_default_policy_then_allows_more() {
     }
 }
 
+#[test]
+fn a_client_id_fills_several_topic_levels_only_if_the_rule_names_its_slashes() {
+    for (client, username, client_id, expected) in [
+        ("", "u1", "c2/cmd", false),
+        ("id=c*", "u1", "c2/cmd", false),
+        ("id=site/*", "u1", "site/c2/cmd", false),
+        ("id=${Username}*", "c", "c2/cmd", false),
+        ("id=site/*", "u1", "site/c1", true),
+        ("id=${Username}-*", "site/u1", "site/u1-c1", true),
+        ("", "site/c1", "site/c1", true),
+    ] {
+        let policy = list(&format!("p {client} a/${{ClientId}}/#"));
+        let policies = CompiledPolicies::new(&policy, Effect::Deny);
+        let acl = CredentialRules::compile(&policy).unwrap();
+        let topic = format!("a/{client_id}/x");
+
+        for action in [Action::Pub, Action::Sub] {
+            let request = AccessRequest { username, client_id: Some(client_id), ..request(action, &topic) };
+            assert_eq!(policies.decide(&request).allowed, expected, "{client} {client_id}");
+
+            let request = AccessRequest { credential_rules: Some(&acl), ..request };
+            assert_eq!(compile("default_policy").decide(&request).allowed, expected, "ACL: {client} {client_id}");
+        }
+    }
+}
+
+#[test]
+fn an_upgrade_keeps_the_topics_of_client_ids_with_slashes_in_a_policy_that_serves_no_other_id() {
+    let mut cluster = before_confinement(list("a a/${ClientId}/#; b id=${Username} b/${ClientId}; c c/#"));
+    let access = |cluster: &Cluster| {
+        let policies = cluster.state.compile_policies(Effect::Deny);
+        [("c1", "a/c1"), ("s/c1", "a/s/c1")]
+            .map(|(id, topic)| policies.decide(&AccessRequest { client_id: Some(id), ..request(Action::Pub, topic) }).allowed)
+    };
+    assert_eq!(access(&cluster), [true, true]);
+
+    cluster.apply(adoption(KeptAccess::NamedClients));
+    assert_eq!(names(&cluster), "a unconfined-0.6-slashes-a b c");
+    assert_eq!(access(&cluster), [true, true]);
+
+    for (request, name, expected) in [(1, "a", [false, true]), (2, "unconfined-0.6-slashes-a", [true, false])] {
+        let mut copy = Cluster { state: cluster.state.clone(), ..cluster };
+        copy.always(request, ManagedChange::DeletePolicy { name: name.to_owned() });
+        assert_eq!(access(&copy), expected, "without {name}");
+    }
+}
+
 fn before_confinement(policies: Vec<Policy>) -> Cluster {
     let mut cluster = Cluster::founded(1, Policy::initial_list(policies));
     cluster.apply(ClusterChange::FoundInboxes { asked: [NodeId(1)].into() });
@@ -203,10 +250,11 @@ proptest! {
         let token = CredentialRules::compile(&list("acl pub sub own/#")).unwrap();
         let backend = token.clone().of_backend();
         for credential_rules in [None, Some(&token), has_backend.then_some(&backend)] {
-            for (username, client_id) in [("u1", Some("c1")), ("u2", Some("u2")), ("x", Some("c1")), ("u1", None)] {
+            for (username, client_id) in [("u1", Some("c1")), ("u2", Some("u2")), ("x", Some("c1")), ("u1", Some("c/1")), ("u1", None)] {
                 for (action, topic) in [
                     (Action::Connect, ""),
                     (Action::Pub, "a/c1"),
+                    (Action::Pub, "a/c/1"),
                     (Action::Pub, "b"),
                     (Action::Pub, "b/p2p/c2"),
                     (Action::Pub, "$delayed/5/b"),
