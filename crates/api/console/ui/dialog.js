@@ -119,11 +119,19 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
  * @param {{ path: ApiPath, what: string, effect: Html, needs?: string, label?: string, done?: string }} props
  */
 export function DeleteButton({ path, what, effect, needs = "admin", label = "Delete", done = "Deleted" }) {
+  // Only a loss that the dialog has shown counts as confirmed.
+  let confirmation = "";
+  /** @param {Api.DryRun["findings"]} findings */
+  const onShown = (findings) => {
+    const mayDiscard = findings.some(({ code }) => ["records_discarded", "not_checked"].includes(code));
+    confirmation = mayDiscard && /^(users|sinks|sources)\//.test(path) ? "?discard_records=true" : "";
+  };
+
   const submit = async () => {
-    await request(path, { method: "DELETE" });
+    await request(/** @type {ApiPath} */ (path + confirmation), { method: "DELETE" });
     return `${done} ${what}.`;
   };
-  const footer = () => hasDryRun(path) && html`<${DeletionFindings} path=${path} />`;
+  const footer = () => hasDryRun(path) && html`<${DeletionFindings} path=${path} onShown=${onShown} />`;
   const confirm = () => showForm({ title: `${label} ${what}?`, intro: effect, footer, label, danger: true, submit });
   return html`<${Button} needs=${needs} kind="risky" aria-label="${label} ${what}" onClick=${confirm}>${label}<//>`;
 }

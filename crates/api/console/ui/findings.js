@@ -37,14 +37,17 @@ export function LastFindings() {
 
 /**
  * The dry run of a deletion.
- * @param {{ path: string }} props
+ * @param {{ path: string, onShown?: (findings: Api.DryRun["findings"]) => void }} props
  */
-export function DeletionFindings({ path }) {
+export function DeletionFindings({ path, onShown }) {
   const [content, setContent] = useState(/** @type {Html} */ ("Checking the effects…"));
   useEffect(() => {
     send(`dry-run/${path}`, { method: "DELETE" })
       .then((response) => response.json())
-      .then((/** @type {Api.DryRun} */ { findings }) => setContent(findingNotices(findings)))
+      .then((/** @type {Api.DryRun} */ { findings }) => {
+        setContent(findingNotices(findings));
+        onShown?.(findings);
+      })
       .catch((error) => setContent(html`<${Notice} tone="warn">${describe(error)}<//>`));
   }, [path]);
   return html`<div class="stack" role="status">${content}</div>`;

@@ -24,13 +24,11 @@ const source = subjectPage("source", "sources");
 /** @type {Record<string, Link>} */
 const BY_LOSS_REASON = {
   queue_full: mostDrops,
-  session_not_stored: largestQueues,
   publish_denied: denials,
   will_denied: denials,
   subscription_suspended: page("policies", "policies"),
   read_denied: page("authenticators", "authenticators"),
   packet_too_large: page("clients", "clients"),
-  evaluation_failed: page("rules", "rules"),
   no_member: page("shared groups", "shared-groups"),
   spool_full: sinks,
   source_dropped: page("sources", "sources"),

@@ -59,6 +59,11 @@ impl<'a> Review<'a> {
         self.check(change, by, if self.is_dry_run { DRY_RUN_TIMEOUT } else { WRITE_TIMEOUT }).await;
     }
 
+    /// Like [`Self::prepare`], for a change that depends on the findings.
+    pub(crate) async fn prepare_thoroughly(&self, change: &ManagedChange, by: &str) {
+        self.check(change, by, DRY_RUN_TIMEOUT).await;
+    }
+
     /// Checks and commits a change. A dry run gets its refusal, or else an error that ends the handler.
     pub(crate) async fn commit(&self, request: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {
         self.prepare(&request.change, &request.requested_by).await;

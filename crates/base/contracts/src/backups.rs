@@ -85,6 +85,9 @@ pub enum RestoreError {
     NotABackup,
     #[error("the backup was created by a newer release")]
     NewerRelease,
+    /// No state was changed.
+    #[error("the backup's cluster had auth.filter_at_delivery, and this node has not")]
+    NeedsFilterAtDelivery,
     /// The backup file is truncated. The data restored so far is retained but not served.
     #[error("the backup is truncated")]
     Truncated,

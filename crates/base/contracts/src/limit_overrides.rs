@@ -19,6 +19,9 @@ pub trait LimitSource: Debug + Send + Sync + 'static {
     /// range has more than one value only while the size of a member is unknown.
     fn default_group_bytes(&self, resources: &Resources) -> Option<RangeInclusive<u64>>;
 
+    /// Returns the limit on the memory of all inbox groups, which follows the smallest node.
+    fn inbox_memory_bytes(&self) -> u64;
+
     /// Returns one partition's limits on retained messages.
     fn retained_limits(&self) -> RetainedLimits;
 

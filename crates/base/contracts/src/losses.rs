@@ -152,9 +152,7 @@ fn dropped_counter(reason: LossReason) -> Option<Counter> {
         R::PacketTooLarge => counter!(MESSAGES_DROPPED, "reason" => "packet_too_large"),
         R::NoMember | R::ShareEnded => counter!(MESSAGES_DROPPED, "reason" => "no_member"),
         R::EventsFull => counter!(MESSAGES_DROPPED, "reason" => "events_full"),
-        R::SessionNotStored
-        | R::SubscriptionSuspended
-        | R::EvaluationFailed
+        R::SubscriptionSuspended
         | R::FeedGap
         | R::SpoolFull
         | R::SourceDropped

@@ -44,3 +44,7 @@ pub const ENCRYPTED_MESH: u8 = 11;
 pub const PASSWORD_ROTATION: u8 = 11;
 /// An API token ends with the credential that created it.
 pub const DEPENDENT_TOKENS: u8 = 11;
+/// The inbox groups share one storage, and a full queue makes its publishers wait.
+pub const WAITING_PUBLISHERS: u8 = 11;
+/// A backup includes the spools, and names the settings that its policies rely on.
+pub const SPOOL_BACKUPS: u8 = 11;

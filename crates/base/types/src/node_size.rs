@@ -12,6 +12,8 @@ pub struct NodeSize {
     pub file_system_bytes: u64,
     /// The part of the node's volume that is not reserved for spools. 0 if it is unknown.
     pub unreserved_bytes: u64,
+    /// What the files of other programs leave of the file system, if that is known.
+    pub usable_bytes: Option<u64>,
 }
 
 impl NodeSize {
@@ -27,6 +29,7 @@ impl NodeSize {
             memory_bytes: memory.unwrap_or(0),
             file_system_bytes: file_system.unwrap_or(u64::MAX),
             unreserved_bytes: volume_bytes.saturating_sub(reserved_bytes),
+            usable_bytes: None,
         }
     }
 
@@ -37,6 +40,7 @@ impl NodeSize {
             memory_bytes: self.memory_bytes.min(other.memory_bytes),
             file_system_bytes: self.file_system_bytes.min(other.file_system_bytes),
             unreserved_bytes: self.unreserved_bytes.min(other.unreserved_bytes),
+            usable_bytes: self.usable_bytes.into_iter().chain(other.usable_bytes).min(),
         }
     }
 }
@@ -50,7 +54,7 @@ mod tests {
         let little_memory = NodeSize::new(Some(1), Some(500), None, 0);
         let small_volume = NodeSize::new(Some(64), Some(900), Some(100), 30);
 
-        let expected = NodeSize { memory_bytes: 1, file_system_bytes: 500, unreserved_bytes: 60 };
+        let expected = NodeSize { memory_bytes: 1, file_system_bytes: 500, unreserved_bytes: 60, usable_bytes: None };
         assert_eq!(little_memory.common_with(small_volume), expected);
     }
 }

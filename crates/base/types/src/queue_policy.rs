@@ -7,10 +7,20 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "snake_case")]
 pub enum QueuePolicy {
     /// The new message is dropped for this session.
-    #[default]
     DropNewest,
     /// The oldest queued message is dropped to make space.
     DropOldest,
     /// The publisher gets an error instead of an acknowledgement.
     Reject,
+    /// The publisher waits until the queue has room. Added in storage format 11.
+    #[default]
+    Wait,
+}
+
+impl QueuePolicy {
+    /// Returns true if an acknowledged message can be dropped from a full queue.
+    #[must_use]
+    pub fn drops(self) -> bool {
+        matches!(self, QueuePolicy::DropNewest | QueuePolicy::DropOldest)
+    }
 }

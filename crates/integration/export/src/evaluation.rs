@@ -67,7 +67,14 @@ impl<'a> Evaluation<'a> {
         only: Option<&'a Elements>,
     ) -> Self {
         let mut iteration = Iteration { only: only.map(|only| only.indexes.as_slice()), ..Iteration::default() };
-        let output = rule.statement.evaluate_elements(fields, &mut iteration);
+        let output = match rule.statement.evaluate_elements(fields, &mut iteration) {
+            // The message may satisfy the condition, so it must become a dead letter.
+            Ok(RuleOutput::Filtered) if rule.statement.is_basic() && fields.has_read_oversized_json() => {
+                Err(RuleError::Failed("the payload is too large to be read as JSON".to_owned()))
+            }
+            output => output,
+        };
+
         Evaluation { context, rule, only, iteration, output }
     }
 
@@ -75,14 +82,6 @@ impl<'a> Evaluation<'a> {
         match &self.output {
             Ok(RuleOutput::Partial(_, error)) | Err(error) => Some(error),
             Ok(_) => None,
-        }
-    }
-
-    /// Returns true if the rule could not decide on the message, and no dead letter keeps it.
-    pub(crate) fn is_skipped_without_dead_letter(&self, fields: &RecordFields<'_>) -> bool {
-        match self.output {
-            Ok(RuleOutput::Filtered) => self.rule.statement.is_basic() && fields.has_read_oversized_json(),
-            _ => false,
         }
     }
 

@@ -17,6 +17,7 @@ pub mod receipts;
 mod retry;
 mod rule_counters;
 mod shares;
+mod via_proof;
 mod withheld;
 
 pub use chains::Hop;
@@ -26,3 +27,4 @@ pub use planned::{FullSink, IfFull, PlannedExports};
 pub use retry::RetriedRecord;
 pub use rule_counters::{RuleCounters, describe_metrics};
 pub use shares::DiskLimit;
+pub use via_proof::ViaKey;

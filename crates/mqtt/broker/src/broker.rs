@@ -121,7 +121,8 @@ impl Broker {
 
         let node_name = config.node_name.clone();
         let cluster_id = config.cluster_id.clone();
-        let export_config = ExportConfig { node_name, cluster_id, spool_bytes: config.spool_bytes };
+        let export_config =
+            ExportConfig { node_name, cluster_id, via_key: config.via_key, spool_bytes: config.spool_bytes };
         let accounting = Box::new(ExportAccounting(admission.clone(), metrics.clone()));
         let exporter = Exporter::new(export_config, accounting, inbox_log.clone(), &catalog);
 
@@ -168,7 +169,7 @@ impl Broker {
         let inbox_writer = InboxWriter::new(&resources, &inboxes, &shared);
 
         let queue_check = QueueCheck::new(&resources, &inboxes);
-        let point_to_point = PointToPoint::new(&resources, &delivery);
+        let point_to_point = PointToPoint::new(&resources, &delivery, &inboxes);
         let locator = Locator::new(&resources, &connections.1);
         let publisher = Publisher::new(
             &resources,

@@ -38,12 +38,10 @@ impl ConditionEvaluator {
         mut attempt: impl FnMut(&MessageFields<'_>) -> Option<T>,
     ) -> T {
         let mut known = ConditionResults::new();
-        let mut exceeds_limits = false;
         let mut round = 0;
         loop {
             let mut postponed = {
-                let fields = MessageFields::with_results(message, publisher, &known, round < ROUNDS_MAX)
-                    .exceeding_limits(exceeds_limits);
+                let fields = MessageFields::with_results(message, publisher, &known, round < ROUNDS_MAX);
                 if let Some(result) = attempt(&fields) {
                     return result;
                 }
@@ -51,7 +49,7 @@ impl ConditionEvaluator {
             };
 
             while !postponed.is_empty() {
-                postponed = self.take_turn(message, publisher, postponed, &mut known, &mut exceeds_limits).await;
+                postponed = self.take_turn(message, publisher, postponed, &mut known).await;
             }
 
             round += 1;
@@ -71,7 +69,6 @@ impl ConditionEvaluator {
         publisher: Option<&ClientId>,
         mut conditions: Vec<Arc<SubscriptionCondition>>,
         known: &mut ConditionResults,
-        exceeds_limits: &mut bool,
     ) -> Vec<Arc<SubscriptionCondition>> {
         let message = message.clone();
         let publisher = publisher.cloned();
@@ -86,12 +83,11 @@ impl ConditionEvaluator {
                 began.get_or_insert_with(Instant::now);
             }
 
-            (results, conditions, fields.exceeds_limits())
+            (results, conditions)
         });
 
-        let (results, remaining, has_exceeded) = turn.await.unwrap_or_default();
+        let (results, remaining) = turn.await.unwrap_or_default();
         known.extend(results);
-        *exceeds_limits |= has_exceeded;
         remaining
     }
 }

@@ -1,5 +1,6 @@
 //! Settings of the broker.
 
+use rollcall_export::ViaKey;
 use rollcall_routing::Strategy;
 use rollcall_session::QueueLimits;
 use rollcall_types::QueuePolicy;
@@ -13,6 +14,7 @@ pub struct BrokerConfig {
     pub node_name: String,
     /// Identifies this cluster in the messages that its sinks send.
     pub cluster_id: String,
+    pub via_key: ViaKey,
     /// Maximum size of all spools in the cluster together.
     pub spool_bytes: u64,
     /// Maximum number of steps of message traces that this node keeps in memory.
@@ -29,6 +31,8 @@ pub struct BrokerConfig {
     pub queue_policy: QueuePolicy,
     /// Whether inboxes may hold QoS 0 messages, which newer ones must not overtake.
     pub queue_qos_0: bool,
+    /// Whether a denied MQTT 3 publish is acknowledged, and so counts as lost.
+    pub acknowledges_denied_publishes: bool,
     /// Whether non-shared subscriptions are granted without a permission check, and each message is checked instead.
     pub filter_at_delivery: bool,
     /// Maximum total bytes queued on this node for offline or slow clients, enforced like `client_queue_messages`.
@@ -74,14 +78,16 @@ impl Default for BrokerConfig {
         BrokerConfig {
             node_name: String::new(),
             cluster_id: String::new(),
+            via_key: ViaKey::default(),
             spool_bytes: u64::MAX,
             trace_steps: 0,
             client_queue_messages: 1000,
             client_queue_bytes: 64 * 1024 * 1024,
-            persistent_queue: QueueLimits { messages: usize::MAX, bytes: 256 << 20 },
+            persistent_queue: QueueLimits { messages: usize::MAX, bytes: usize::MAX },
             absorb_bursts: false,
-            queue_policy: QueuePolicy::DropNewest,
+            queue_policy: QueuePolicy::default(),
             queue_qos_0: false,
+            acknowledges_denied_publishes: false,
             filter_at_delivery: false,
             queue_memory_bytes: usize::MAX,
             client_messages_per_second: 0,

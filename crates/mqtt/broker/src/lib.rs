@@ -137,6 +137,7 @@ pub use publish::{
 };
 pub use reconcile::{ReconcileReport, Reconciler};
 pub use retained::{Retained, queued_wills::QueuedWills};
+pub use rollcall_export::ViaKey;
 pub use rollcall_resources::integration::TraceEvent;
 pub use session_events::{SessionEvents, event_message};
 pub use session_limits::SessionLimits;

@@ -76,15 +76,24 @@ impl SessionLimits {
     }
 
     #[inline]
-    pub(crate) fn queue_policy(&self) -> QueuePolicy {
+    pub fn queue_policy(&self) -> QueuePolicy {
+        const DROP_NEWEST: u8 = QueuePolicy::DropNewest as u8;
         const DROP_OLDEST: u8 = QueuePolicy::DropOldest as u8;
         const REJECT: u8 = QueuePolicy::Reject as u8;
 
         match self.queue_policy.load(Ordering::Relaxed) {
+            DROP_NEWEST => QueuePolicy::DropNewest,
             DROP_OLDEST => QueuePolicy::DropOldest,
             REJECT => QueuePolicy::Reject,
-            _ => QueuePolicy::DropNewest,
+            _ => QueuePolicy::Wait,
         }
+    }
+
+    /// Returns the policy for the full queue of this user's session.
+    #[inline]
+    pub(crate) fn queue_policy_of(&self, username: &str) -> QueuePolicy {
+        let of_user = if self.users.is_configured() { self.users.load().of(username).queue_full } else { None };
+        of_user.unwrap_or_else(|| self.queue_policy())
     }
 
     pub(crate) fn differ_by_user(&self) -> bool {

@@ -450,6 +450,10 @@ impl PeerPublisher for Forwarder {
         self.inboxes.pending()
     }
 
+    fn leads_to_filling_queue(&self, topic: &str) -> bool {
+        self.routes.filling.matches(topic)
+    }
+
     /// Queues a QoS 0 message for each peer without waiting. If a peer's queue is full, that peer misses the message.
     fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>) {
         // Encoding reads only fields that are equal for all peers, so the first peer stands for all.

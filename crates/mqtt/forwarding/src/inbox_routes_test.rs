@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 const SHARED: &str = "$share/g/s";
 
 fn set(remote: &mut RemoteRoutes, group: u16, filter: &str, count: u32, offline: bool) {
-    remote.set_inbox_routes(InboxGroup(group), &[Route { filter: filter.to_owned(), count, offline }]);
+    remote.set_inbox_routes(InboxGroup(group), &[&Route { filter: filter.to_owned(), count, offline }]);
 }
 
 #[test]

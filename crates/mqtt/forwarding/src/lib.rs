@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod feed_routes;
+mod filling_queues;
 mod forwarder;
 #[cfg(test)]
 mod forwarder_test;

@@ -112,7 +112,7 @@ impl RemoteRoutes {
         self.routes.set_local_members(group, count, away, qos_0_only);
     }
 
-    pub(crate) fn set_inbox_routes(&mut self, group: InboxGroup, routes: &[rollcall_inbox::Route]) {
+    pub(crate) fn set_inbox_routes(&mut self, group: InboxGroup, routes: &[&rollcall_inbox::Route]) {
         for route in routes {
             self.routes.set_inbox_route(group, &route.filter, route.count, route.offline);
         }

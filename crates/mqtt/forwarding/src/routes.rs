@@ -1,9 +1,10 @@
 //! The route table that the publishers, the stream receiver and the inbox route followers share.
 
-use crate::{local_routes::LocalRoutes, remote_routes::RemoteRoutes};
+use crate::{filling_queues::FillingQueues, local_routes::LocalRoutes, remote_routes::RemoteRoutes};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use rollcall_contracts::{FanOut, InboxRouteSink};
+use rollcall_inbox::FILLING_PREFIX;
 use rollcall_mesh::{ItemOutcome, StreamInitializer};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::{ConditionCheck, PatternMatch, RouteMatches, Strategy};
@@ -28,6 +29,7 @@ thread_local! {
 pub struct Routes {
     pub(crate) local: Mutex<LocalRoutes>,
     pub(crate) remote: RwLock<Versioned<RemoteRoutes>>,
+    pub(crate) filling: FillingQueues,
     /// Incremented whenever a peer announces routes.
     version: AtomicU64,
 }
@@ -36,7 +38,7 @@ impl Routes {
     pub(crate) fn new(strategy: Strategy, summaries: Vec<String>) -> Self {
         let local = LocalRoutes::new(summaries);
         let remote = RemoteRoutes::new(strategy);
-        Routes { local: Mutex::new(local), remote: RwLock::new(Versioned::new(remote)), version: AtomicU64::default() }
+        Routes { local: Mutex::new(local), remote: RwLock::new(Versioned::new(remote)), ..Routes::default() }
     }
 
     pub(crate) fn version(&self) -> u64 {
@@ -117,7 +119,15 @@ fn matching_routes(remote: &Versioned<RemoteRoutes>, topic: &str, qos: QoS) -> R
 
 impl InboxRouteSink for Routes {
     fn set_inbox_routes(&self, group: InboxGroup, routes: &[rollcall_inbox::Route]) {
-        for routes in routes.chunks(ROUTES_PER_LOCK) {
+        let mut subscriptions = Vec::new();
+        for route in routes {
+            match route.filter.strip_prefix(FILLING_PREFIX) {
+                Some(filter) => self.filling.set(group, filter, route.count > 0),
+                None => subscriptions.push(route),
+            }
+        }
+
+        for routes in subscriptions.chunks(ROUTES_PER_LOCK) {
             self.remote.write().set_inbox_routes(group, routes);
         }
     }

@@ -41,7 +41,9 @@ pub use origin::Origin;
 pub use rollcall_outbound_proxy::{Proxies, Route};
 pub use rollcall_quota::{Limits, Preset};
 pub use secret::{Secret, SecretPair, SecretUrl};
-pub use sections::auth::{AuthConfig, BindClientId, BootstrapPolicy, BootstrapUser, PolicyAction, PolicyEffect};
+pub use sections::auth::{
+    AuthConfig, BindClientId, BootstrapPolicy, BootstrapUser, DenyAction, PolicyAction, PolicyEffect,
+};
 pub use sections::authenticators::{
     Authenticator, DeviceSecretConfig, DeviceUsernameFrom, HttpAuthConfig, HttpBodyFormat, HttpMethod, HttpWhenDown,
     JwksConfig, JwtAlgorithm, JwtConfig, TokenFrom, UsernameFrom, X509Config, X509Devices,

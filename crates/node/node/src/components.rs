@@ -162,7 +162,13 @@ impl Components {
         let groups = replication.groups().clone();
         let marks = Arc::<EventDeliveryProgress>::default();
         let broker = Broker::new(
-            BrokerConfig { cluster_id: bootstrap.cluster_id.clone(), ..settings::broker(config) },
+            BrokerConfig {
+                cluster_id: bootstrap.cluster_id.clone(),
+                via_key: rollcall_broker::ViaKey::derive(
+                    config.cluster.secrets().next().unwrap_or(&bootstrap.cluster_id),
+                ),
+                ..settings::broker(config)
+            },
             rollcall_broker::Dependencies {
                 store: replication.presence().clone(),
                 lease: gate.clone(),
@@ -302,7 +308,11 @@ impl Components {
                 .with_listeners(self.certificates.clone(), config.listeners.proxy_certificate_name),
             ),
             membership: Arc::new(ReplicatedMembership::new(replication.clone(), name.clone())),
-            backups: Arc::new(ReplicatedBackups::new(replication.clone(), name.clone())),
+            backups: Arc::new(ReplicatedBackups::new(
+                replication.clone(),
+                name.clone(),
+                config.auth.filter_at_delivery,
+            )),
             quota: self.quota.clone(),
             limits: NodeLimits::new(config.limits.clone(), &self.resources.catalog()),
             authenticators: self.authenticators.clone(),

@@ -50,6 +50,10 @@ impl LimitSource for LeaderLimits {
         Some(settings::per_inbox_group(lowest, self.partitions)..=settings::per_inbox_group(highest, self.partitions))
     }
 
+    fn inbox_memory_bytes(&self) -> u64 {
+        rollcall_quota::inbox_memory_bytes(self.sizes.smallest())
+    }
+
     fn retained_limits(&self) -> RetainedLimits {
         let of_cluster = self.sizes.retained_size(&self.configured, self.partitions);
         let RetainedSize { messages, bytes } = of_cluster.per_partition(self.partitions);
@@ -113,7 +117,7 @@ mod tests {
             limits.default_group_bytes(&Resources::default()).map(RangeInclusive::into_inner)
         };
 
-        assert_eq!(default_with(None), Some((1 << 30, 7 << 30)));
+        assert_eq!(default_with(None), Some((1 << 30, 64 << 30)));
         assert_eq!(default_with(Some(4 << 30)), None);
         assert_eq!(default_with(Some(0)), None);
     }

@@ -6,7 +6,9 @@ use rollcall_broker::BrokerConfig;
 use rollcall_cluster::{
     ClusterBootstrap, DirectoryId, Hello, KeptAccess, LeaseTerms, Network, NodeAddresses, RejoinRequest,
 };
-use rollcall_config::{Authenticator, BindClientId, Config, PolicyEffect, PostgresLayout, Profile, SharedStrategy};
+use rollcall_config::{
+    Authenticator, BindClientId, Config, DenyAction, PolicyEffect, PostgresLayout, Profile, SharedStrategy,
+};
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_inbox::InboxLimits;
 use rollcall_integration::{IntegrationConfig, SourceLimits};
@@ -14,7 +16,7 @@ use rollcall_mesh::MeshConfig;
 use rollcall_mqtt_listener::{ListenerConfig, ProxyProtocol};
 use rollcall_operations::{
     access::settings::{is_scram_enabled, verifier_secrets},
-    disk::{disk_bytes, scale_to_disk},
+    disk::{disk_bytes, scale_to_disk, usable_bytes},
     errors::StartError,
     quota::settings::{capacity_limits, cluster_rates},
 };
@@ -179,6 +181,7 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
         refused_filter: (config.node.profile == Profile::Conformance).then_some(CONFORMANCE_REFUSED_FILTER),
         client_connects_per_minute: config.limits.client_connects_per_minute,
         client_takeovers_per_minute: config.limits.client_takeovers_per_minute,
+        acknowledges_denied_publishes: config.auth.deny_action == DenyAction::Ignore,
         filter_at_delivery: config.auth.filter_at_delivery,
         shared_strategy: shared_strategy(config),
         connect_concurrency: CONNECTS_PER_THREAD * mqtt_threads(config.node.profile).max(2),
@@ -223,7 +226,9 @@ fn limit_or_max(max: u32) -> usize {
 pub(crate) fn node_size(config: &Config) -> NodeSize {
     let memory = rollcall_platform::memory::limit();
     let disk = disk_bytes(&config.node.data_dir);
-    NodeSize::new(memory, disk, config.node.volume_bytes, config.integration.spool_bytes)
+    let size = NodeSize::new(memory, disk, config.node.volume_bytes, config.integration.spool_bytes);
+
+    NodeSize { usable_bytes: usable_bytes(&config.node.data_dir), ..size }
 }
 
 /// Returns one inbox group's share of `bytes`.
@@ -260,6 +265,7 @@ pub(crate) fn client_limits(config: &Config) -> Limits {
             u16::try_from(limits.keep_alive_max_s).unwrap_or(u16::MAX)
         },
         session_expiry_max_s: limits.session_expiry_max_s,
+        acknowledges_denied_publishes: config.auth.deny_action == DenyAction::Ignore,
         packet_bytes_max: if conformance {
             packet_bytes_max.min(CONFORMANCE_PACKET_BYTES_MAX)
         } else {
@@ -429,7 +435,7 @@ mod tests {
         let mut config = Config::default();
         assert_eq!(
             inbox_limits(&config.limits, 4),
-            InboxLimits { messages: u32::MAX, bytes: rollcall_inbox::DEFAULT_QUEUE_BYTES, group_bytes: 1 << 30 }
+            InboxLimits { messages: u32::MAX, bytes: u64::MAX, group_bytes: 1 << 30 }
         );
         assert_eq!(inbox_limits(&config.limits, 64).group_bytes, 256 << 20);
 

@@ -35,6 +35,12 @@ pub fn disk_bytes(data_dir: &Path) -> Option<u64> {
     Some(disk.f_blocks.saturating_mul(disk.f_frsize)).filter(|bytes| *bytes > 0)
 }
 
+/// Returns the free space of the directory's file system, plus what the directory itself takes. Blocks on disk I/O.
+pub fn usable_bytes(data_dir: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(data_dir).ok().filter(|disk| disk.f_blocks > 0)?;
+    Some(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(directory_bytes(data_dir)?))
+}
+
 /// Returns the space that a directory's files occupy, without following links. Blocks on disk I/O.
 pub(crate) fn directory_bytes(directory: &Path) -> Option<u64> {
     /// The unit of `st_blocks`.

@@ -47,6 +47,7 @@ pub use backup::restore::{RestoreClocks, RestoredSeparately, account_steps, back
 pub use backup::restore_client::{RestoreClient, RestoreProposal, RestoreUnavailable};
 pub use backup::session_parts::{decode_sessions_part, decode_source_state};
 pub use backup::session_reads::SessionBackupReader;
+pub use backup::spool_parts::{SpoolPart, decode_spool_part};
 pub use backup::state_reads::GroupStateReader;
 pub use clock::boot_time;
 pub use config::{DISK_STALL_TIMEOUT, GroupsConfig, INITIAL_FEED_LIMITS};

@@ -156,7 +156,7 @@ impl Store {
     /// Returns the spool files of an inbox group. Their directory is created by the first write.
     #[must_use]
     pub fn spool_files(&self, group: GroupId) -> Arc<SpoolFiles> {
-        let directory = self.directory.path().join("spools").join(format!("group-{}", group.0));
+        let directory = crate::spool::group_directory(self.directory.path(), group);
         let new = || Arc::new(SpoolFiles::new(directory, Arc::clone(&self.shared.health)));
         Arc::clone(self.state.lock().spools.entry(group).or_insert_with(new))
     }

@@ -19,6 +19,8 @@ pub struct BackupHeader {
     /// True if the backup may contain sessions after the Raft groups' states. The file's format version encodes this
     /// flag.
     pub has_sessions: bool,
+    /// True if the cluster had `auth.filter_at_delivery`. Stored as a last byte, only if it is true.
+    pub filters_at_delivery: bool,
 }
 
 impl BackupHeader {
@@ -40,6 +42,7 @@ impl BackupHeader {
             body.extend_from_slice(text.as_bytes());
         }
 
+        body.extend(self.filters_at_delivery.then_some(1));
         body
     }
 
@@ -59,7 +62,7 @@ impl BackupHeader {
         let cluster_id = text()?;
         let cluster_name = text()?;
         let program = text()?;
-        rest.is_empty().then_some(BackupHeader {
+        matches!(rest, [] | [1]).then_some(BackupHeader {
             id: BackupId(*id),
             taken_at: WallTime::from_unix_ms(u64::from_le_bytes(*taken_at)),
             partitions: u16::from_le_bytes(*partitions),
@@ -67,6 +70,7 @@ impl BackupHeader {
             cluster_name,
             program,
             has_sessions,
+            filters_at_delivery: !rest.is_empty(),
         })
     }
 }

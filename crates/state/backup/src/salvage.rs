@@ -2,7 +2,6 @@
 
 use crate::BackupHeader;
 use rollcall_types::{GroupId, LogIndex, WallTime};
-use std::collections::BTreeMap;
 
 /// How much of a Raft group's data is in the backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,8 +66,6 @@ pub struct SalvageReport {
     pub groups: Vec<SalvagedGroup>,
     /// Damage that was found, directories that were skipped, and wills and events that were left out.
     pub findings: Vec<String>,
-    /// The number of records that waited for each sink, including its dead letters. No backup includes them.
-    pub sink_records: BTreeMap<String, u64>,
 }
 
 impl SalvageReport {
@@ -83,10 +80,6 @@ impl SalvageReport {
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.findings.clone();
-
-        for (sink, records) in &self.sink_records {
-            warnings.push(format!("{records} records and dead letters of the sink {sink:?} are not in the backup"));
-        }
 
         let minority: Vec<&SalvagedGroup> = self.with_status(GroupStatus::Minority).collect();
         if !minority.is_empty() {
@@ -160,6 +153,7 @@ mod tests {
             cluster_name: String::new(),
             program: String::new(),
             has_sessions: true,
+            filters_at_delivery: false,
         };
 
         let groups = [0, 1, 100_000].into_iter().zip(statuses).map(|(group, status)| SalvagedGroup {
@@ -169,14 +163,7 @@ mod tests {
             absent_nodes: vec!["n2".to_owned(), "n1".to_owned()],
         });
 
-        SalvageReport {
-            header,
-            bytes: 0,
-            directories: Vec::new(),
-            groups: groups.collect(),
-            findings: Vec::new(),
-            sink_records: BTreeMap::new(),
-        }
+        SalvageReport { header, bytes: 0, directories: Vec::new(), groups: groups.collect(), findings: Vec::new() }
     }
 
     #[test]
@@ -191,14 +178,12 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_and_a_spool_are_named_with_what_they_held() {
-        let mut report = report([GroupStatus::Damaged, GroupStatus::Complete, GroupStatus::Missing]);
-        report.sink_records.insert("kafka".to_owned(), 7);
+    fn a_gap_is_named_with_what_it_held() {
+        let report = report([GroupStatus::Damaged, GroupStatus::Complete, GroupStatus::Missing]);
 
         let warnings = report.warnings();
         assert!(report.has_gaps());
-        assert!(warnings[0].starts_with("7 records and dead letters of the sink \"kafka\""), "{warnings:?}");
-        assert!(warnings[1].starts_with("cluster is damaged: users"), "{warnings:?}");
-        assert!(warnings[2].starts_with("inboxes-0 has no readable replica: about 1/1 of the persistent"));
+        assert!(warnings[0].starts_with("cluster is damaged: users"), "{warnings:?}");
+        assert!(warnings[1].starts_with("inboxes-0 has no readable replica: about 1/1 of the persistent"));
     }
 }

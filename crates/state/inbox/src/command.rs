@@ -9,10 +9,11 @@ use rollcall_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::limits::storage::SharedStorage;
 use crate::recipients::Recipients;
 use crate::sequences::RecordSequence;
 use crate::spool::{Export, SpoolChange, pinned::ReceiptChange};
-use crate::user_limits::UserLimits;
+use crate::user_limits::{UserLimits, UserPolicies};
 
 /// The maximum size of an encoded proposal to an inbox group. It is above the largest MQTT packet and below the size
 /// limit of calls between nodes.
@@ -156,7 +157,7 @@ pub struct Attach {
     pub expects_import: bool,
 }
 
-/// Precedes the filter of a subscription that is added as suspended. No filter starts with this character.
+/// Precedes the filter of a subscription that is added as suspended, and twice if it keeps its messages. No filter starts with this character.
 const SUSPENDED_MARK: char = '\0';
 
 /// The stored form of a [`rollcall_types::Subscription`].
@@ -193,13 +194,22 @@ impl Subscription {
         self.filter = format!("{SUSPENDED_MARK}{}", self.unmarked_filter());
     }
 
+    /// Like [`Self::mark_suspended`], for a subscription of a backup that keeps its messages. Needs storage format 11.
+    pub fn mark_keeping(&mut self) {
+        self.filter = format!("{SUSPENDED_MARK}{SUSPENDED_MARK}{}", self.unmarked_filter());
+    }
+
     #[must_use]
     pub fn is_marked_suspended(&self) -> bool {
-        self.filter.starts_with(SUSPENDED_MARK)
+        self.suspension_marks() > 0
+    }
+
+    pub(crate) fn suspension_marks(&self) -> usize {
+        self.filter.len() - self.unmarked_filter().len()
     }
 
     pub(crate) fn unmarked_filter(&self) -> &str {
-        self.filter.strip_prefix(SUSPENDED_MARK).unwrap_or(&self.filter)
+        self.filter.trim_start_matches(SUSPENDED_MARK)
     }
 }
 
@@ -359,6 +369,10 @@ pub enum InboxMaintenance {
     /// tells backends from devices by them, so that a raised limit takes no protection away. Added in storage format 10.
     /// The first such command also switches the group to that format's limit for abandoned devices.
     SetConfiguredLimits(InboxLimits),
+    /// Added in storage format 11. The first such command switches the group to that format's limits and suspensions.
+    SetStorage(SharedStorage),
+    /// Added in storage format 11.
+    SetUserPolicies(Arc<UserPolicies>),
 }
 
 /// The filters of the subscriptions to suspend and to resume. Unknown filters are ignored.
@@ -447,8 +461,13 @@ pub struct RestoredDelivery {
     pub retain: bool,
     /// The ids of the matching subscriptions.
     pub subscription_ids: Vec<NonZeroU32>,
-    /// The shared subscription that matched, if any.
+    /// The shared subscription that matched, if any, or [`Self::KEPT`].
     pub shared: Option<Arc<str>>,
+}
+
+impl RestoredDelivery {
+    /// Marks a message that a suspended subscription keeps. Added in storage format 11.
+    pub const KEPT: &str = "\0";
 }
 
 /// Messages copied from a range of another group's log or of a partition's feed. They are applied only if this group's

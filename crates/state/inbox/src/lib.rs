@@ -14,6 +14,7 @@
 mod command;
 mod contents;
 mod decoding;
+mod filling;
 mod limits;
 mod loss_reason;
 mod losses;
@@ -42,8 +43,10 @@ pub use command::{
     mark_suspended,
 };
 pub use contents::counted_bytes;
+pub use filling::FILLING_PREFIX;
 pub use limits::abandoned::DEFAULT_QUEUE_BYTES;
-pub use limits::fill_report::{Fill, FillReport, FillScan, OfflineUsage, QueueFill};
+pub use limits::fill_report::{AbsentSession, Fill, FillReport, FillScan, OfflineUsage, QueueFill};
+pub use limits::storage::{SharedStorage, StorageUsage};
 pub use loss_reason::LossReason;
 pub use losses::{Loss, LossSubject};
 pub use outcome::{AttachResult, EndedSession, EnqueueResult, Outcome, StepOutcome, UNREPORTED_MAX};
@@ -68,4 +71,4 @@ pub use spool::retries::{Deferred, SinkSpools};
 pub use spool::source_state::{SourceSession, SourceState};
 pub use spool::{Advance, Export, Health, Spool, SpoolAppend, SpoolChange, SpoolId, SpoolPosition, Spools};
 pub use state::InboxState;
-pub use user_limits::{USER_LIMITS_KIND, UserLimit, UserLimits};
+pub use user_limits::{PerUser, USER_LIMITS_KIND, UserLimit, UserLimits, UserPolicies};

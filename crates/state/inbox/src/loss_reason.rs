@@ -4,13 +4,11 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LossReason {
     QueueFull,
-    SessionNotStored,
     PublishDenied,
     WillDenied,
     SubscriptionSuspended,
     ReadDenied,
     PacketTooLarge,
-    EvaluationFailed,
     NoMember,
     EventsFull,
     FeedGap,
@@ -26,15 +24,13 @@ pub enum LossReason {
 
 impl LossReason {
     /// In the order of declaration.
-    pub const ALL: [LossReason; 19] = [
+    pub const ALL: [LossReason; 17] = [
         LossReason::QueueFull,
-        LossReason::SessionNotStored,
         LossReason::PublishDenied,
         LossReason::WillDenied,
         LossReason::SubscriptionSuspended,
         LossReason::ReadDenied,
         LossReason::PacketTooLarge,
-        LossReason::EvaluationFailed,
         LossReason::NoMember,
         LossReason::EventsFull,
         LossReason::FeedGap,
@@ -53,13 +49,11 @@ impl LossReason {
     pub fn name(self) -> &'static str {
         match self {
             LossReason::QueueFull => "queue_full",
-            LossReason::SessionNotStored => "session_not_stored",
             LossReason::PublishDenied => "publish_denied",
             LossReason::WillDenied => "will_denied",
             LossReason::SubscriptionSuspended => "subscription_suspended",
             LossReason::ReadDenied => "read_denied",
             LossReason::PacketTooLarge => "packet_too_large",
-            LossReason::EvaluationFailed => "evaluation_failed",
             LossReason::NoMember => "no_member",
             LossReason::EventsFull => "events_full",
             LossReason::FeedGap => "feed_gap",
@@ -80,14 +74,20 @@ impl LossReason {
         use LossReason as R;
         !matches!(
             self,
-            R::Expired | R::SessionExpired | R::SessionDeleted | R::ShareEnded | R::RecordsDeleted | R::Filtered
+            R::Expired
+                | R::SessionExpired
+                | R::SessionDeleted
+                | R::ShareEnded
+                | R::RecordsDeleted
+                | R::Filtered
+                | R::SubscriptionSuspended
         )
     }
 
     /// Returns true if each incident counts once, because no node sees the messages that it costs.
     #[must_use]
     pub fn counts_incidents(self) -> bool {
-        matches!(self, LossReason::SessionNotStored | LossReason::SubscriptionSuspended | LossReason::FeedGap)
+        self == LossReason::FeedGap
     }
 
     /// Describes `count` losses for an operator.
@@ -105,24 +105,18 @@ impl LossReason {
     fn explanation(self) -> &'static str {
         match self {
             LossReason::QueueFull => {
-                "the session's queue was full; check the client, or raise its limits with `rollcall limits set`"
-            }
-            LossReason::SessionNotStored => {
-                "a persistent session could not be stored; raise limits.inbox_bytes with `rollcall limits set`"
+                "the session's queue was full, and either queue_full drops messages or no storage was left for a will or an event"
             }
             LossReason::PublishDenied => {
-                "a policy denied an MQTT 3 publish, which is acknowledged anyway; see `rollcall rejections`"
+                "a policy denied an MQTT 3 publish, which auth.deny_action acknowledges; see `rollcall rejections`"
             }
             LossReason::WillDenied => "a will was no longer authorized when it became due; see `rollcall rejections`",
             LossReason::SubscriptionSuspended => {
-                "a subscription was denied, and received nothing while it was suspended"
+                "a denied subscription was removed, with the messages that it had kept"
             }
             LossReason::ReadDenied => "the subscriber had lost its permission for a queued message",
             LossReason::PacketTooLarge => {
                 "a message exceeded the subscriber's Maximum Packet Size; raise it on the client"
-            }
-            LossReason::EvaluationFailed => {
-                "a condition or rule could not be evaluated; simplify it, or send smaller payloads"
             }
             LossReason::NoMember => "no member of a shared subscription could be reached in time",
             LossReason::EventsFull => "events were produced faster than the node could store them",
@@ -131,7 +125,7 @@ impl LossReason {
             LossReason::SourceDropped => "the source could neither publish nor keep a record; its node logs the cause",
             LossReason::Expired => "the message's expiry interval passed before its delivery",
             LossReason::SessionExpired => {
-                "the session expired with messages in its queue; `rollcall limits set` can raise session_expiry_max_s"
+                "the session expired with messages in its queue, as its client or session_expiry_max_s required"
             }
             LossReason::SessionDeleted => "the client or an operator ended the session, or its user was deleted",
             LossReason::ShareEnded => "the last member left a shared subscription that had a backlog",

@@ -9,6 +9,7 @@ use rollcall_types::{ClientId, ConditionId, Epoch, FeedPosition, InboxGroup, Log
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, Capacity, Subscription};
+use crate::limits::storage::StorageUsage;
 use crate::recipients::Recipients;
 use crate::search::{FoundSubscription, PersistentSession, SessionSearch, SubscriptionSearch};
 use crate::spool::{Spool, SpoolId, coverage::Coverage, placement::Placement};
@@ -34,6 +35,8 @@ pub enum Reader {
     Orphans,
     /// The parked messages of one shared subscription. Added in storage format 7.
     Parked(Arc<str>),
+    /// The messages that a client's suspended subscription keeps. Added in storage format 11.
+    Kept(ClientId, Arc<str>),
 }
 
 /// A request to read a queue from a given message number.
@@ -181,6 +184,8 @@ pub enum Query {
     CongestedTopics(Box<CongestionQuery>),
     /// Returns whether the connection's inbox has these subscriptions, unchanged and active. Added in storage format 9.
     HasSubscriptions(Attachment, Vec<Subscription>),
+    /// Returns what the group uses of the session storage. Added in storage format 11.
+    StorageUsage,
 }
 
 /// The recipients of some messages: the subscribers of their topics, and the clients that they address directly.
@@ -338,6 +343,7 @@ pub enum InboxQueryResponse {
     CongestedTopics(Vec<CongestedTopic>),
     /// The index of [`crate::Outcome::Subscribed`], or `None` if the subscriptions must be written.
     HasSubscriptions(Option<LogIndex>),
+    StorageUsage(StorageUsage),
 }
 
 /// The details of a session that are shown to operators.

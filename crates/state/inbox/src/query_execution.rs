@@ -96,6 +96,7 @@ impl InboxState {
                     slot.and_then(|slot| self.routing.routes_index_if_stored(&self.stored, slot, subscriptions)),
                 )
             }
+            Query::StorageUsage => InboxQueryResponse::StorageUsage(self.storage_usage()),
             Query::HasMembers(key) => InboxQueryResponse::HasMembers(self.routing.filters.has_members(key)),
             Query::Pressure(topic) => InboxQueryResponse::Pressure(self.pressure(topic, now)),
             Query::Backlogs(audience) => InboxQueryResponse::Backlogs(budget.client_backlogs(audience, now)),
@@ -119,7 +120,8 @@ impl InboxState {
     }
 
     fn filter_subscribers(&self, filter: &Arc<str>, users: &Subscribers, max: u32) -> FilterSubscribers {
-        let slots = users.members.iter().flat_map(|members| members.connected.keys().chain(members.offline.keys()));
+        let all = users.members.iter().flat_map(|members| members.connected.iter().chain(&members.offline));
+        let slots = all.filter(|(_, options)| !options.is_suspended).map(|(slot, _)| slot);
         let members = slots.filter_map(|slot| self.stored.inboxes.get(*slot)).map(|inbox| Member {
             client_id: inbox.client_id.clone(),
             node: inbox.node,

@@ -12,6 +12,7 @@ use rollcall_types::{
 
 use crate::command::InboxLimits;
 use crate::contents::recipients_bytes;
+use crate::limits::storage::{SharedStorage, StorageUsage};
 use crate::parts::backlog::Backlog;
 use crate::parts::inbox::{Inbox, Slot};
 use crate::query::{
@@ -22,6 +23,7 @@ use crate::queues::transfer::REASSIGNED_MAX;
 use crate::sequences::RecordSequence;
 use crate::spool::{SpoolAppend, Spools};
 use crate::state::InboxState;
+use crate::user_limits::UserPolicies;
 
 impl InboxState {
     /// Reads a page of a queue. Returns `None` if the queue no longer exists.
@@ -51,6 +53,7 @@ impl InboxState {
             }
             Reader::Orphans => of_backlog(&self.stored.orphans),
             Reader::Parked(filter) => of_backlog(self.stored.parked.get(filter)?),
+            Reader::Kept(client_id, filter) => of_backlog(self.stored.kept.get(client_id)?.get(filter)?),
         })
     }
 
@@ -66,6 +69,7 @@ impl InboxState {
             Reader::Group(group) => self.stored.relays.get(group).map(|relay| relay.first()..relay.next()),
             Reader::Orphans => Some(of_backlog(&self.stored.orphans)),
             Reader::Parked(filter) => self.stored.parked.get(filter).map(of_backlog),
+            Reader::Kept(client_id, filter) => self.stored.kept.get(client_id)?.get(filter).map(of_backlog),
         }
     }
 
@@ -119,6 +123,28 @@ impl InboxState {
         self.stored.configured_limits
     }
 
+    /// Returns `None` before storage format 11.
+    #[must_use]
+    pub fn shared_storage(&self) -> Option<SharedStorage> {
+        self.stored.storage
+    }
+
+    /// Returns this group's part of the usage.
+    #[must_use]
+    pub fn storage_usage(&self) -> StorageUsage {
+        self.budget().own_usage()
+    }
+
+    #[must_use]
+    pub fn user_policies(&self) -> &UserPolicies {
+        &self.stored.user_policies
+    }
+
+    /// Returns the filters of the client's suspended subscriptions that keep their messages.
+    pub fn keeping_filters(&self, client_id: &ClientId) -> impl Iterator<Item = &Arc<str>> {
+        self.stored.kept.get(client_id).into_iter().flat_map(|kept| kept.keys())
+    }
+
     /// Returns the revision of the limits per user, or `None` before storage format 8.
     #[must_use]
     pub fn user_limits_revision(&self) -> Option<u64> {
@@ -135,6 +161,7 @@ impl InboxState {
         let mut routes: Vec<_> =
             routed.take(max).chain(self.routing.filters.conditional.routes_after(after).take(max)).collect();
         routes.extend(self.routing.filters.patterns.routes_after(after));
+        routes.extend(self.stored.filling.routes_after(after));
 
         routes.sort_by(|one, other| one.filter.cmp(&other.filter));
         routes.truncate(max);
@@ -242,7 +269,7 @@ impl InboxState {
         let count = Some(self.routing.filters.offline_suspended).filter(|count| *count > 0)?;
         let mut inboxes = self.stored.inboxes.all().filter_map(|slot| self.stored.inboxes.get(slot));
         let first = inboxes
-            .find(|inbox| inbox.connection.is_none() && inbox.subscriptions.iter().any(|one| one.is_suspended))?;
+            .find(|inbox| inbox.connection.is_none() && inbox.subscriptions.iter().any(|one| one.is_suspended()))?;
         Some((count, first.client_id.clone()))
     }
 

@@ -6,14 +6,12 @@ use rollcall_types::{LogIndex, NodeId, QoS, split_condition, split_shared};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::{Subscription, SuspensionChange};
-use crate::loss_reason::LossReason;
-use crate::losses::{Loss, UnreportedLosses};
 use crate::outcome::Outcome;
 use crate::parts::announcements::Announcements;
 use crate::parts::filter_index::FilterIndex;
 use crate::parts::inbox::{Inbox, Slot, Slots};
 use crate::parts::patterns::PatternIndex;
-use crate::parts::subscribed::StoredSubscription;
+use crate::parts::subscribed::{StoredSubscription, Suspension};
 use crate::parts::window::ChangeWindow;
 use crate::query::Route;
 use crate::snapshot::Snapshot;
@@ -41,22 +39,22 @@ impl Routing {
     pub(crate) fn subscribe(
         &mut self,
         stored: &mut Snapshot,
-        losses: &mut UnreportedLosses,
         slot: Slot,
         subscriptions: &[Subscription],
     ) -> Option<Outcome> {
+        let has_format_11 = stored.has_format_11();
         let inbox = stored.inboxes.get_mut(slot)?;
         let away_from = inbox.last_node_if_offline();
         let earlier_changes = self.filters.changes.len();
         for mut new in subscriptions.iter().map(StoredSubscription::new) {
             self.filters.intern(&mut new.joined);
-            if new.is_suspended && new.qos != QoS::AtMostOnce {
-                losses.add(Loss::of_client(LossReason::SubscriptionSuspended, &inbox.client_id), 1);
-            }
-
             match inbox.position_of(new.filter()) {
                 Ok(at) => {
                     let old = &mut inbox.subscriptions[at];
+                    if new.is_suspended() {
+                        new.suspension = old.suspension_at(new.qos, has_format_11);
+                    }
+
                     new.retained_copy = new.retained_copy.or_else(|| old.retained_copy.take());
                     self.superseded_count -= old.superseded_count();
 
@@ -98,7 +96,7 @@ impl Routing {
         let inbox = stored.inboxes.get(slot)?;
         for new in subscriptions {
             let old = &inbox.subscriptions[inbox.position_of(split_condition(&new.filter).0).ok()?];
-            if old.is_suspended || old.subscription() != *new {
+            if old.is_suspended() || old.subscription() != *new {
                 return None;
             }
         }
@@ -121,28 +119,30 @@ impl Routing {
         Some(Outcome::Done)
     }
 
-    /// A suspended subscription keeps its options and its queued messages, but matches no new message. Subscribing to
-    /// its filter again also resumes it.
+    /// A suspended subscription keeps its options and its queued messages. Subscribing to its filter again also resumes it.
     pub(crate) fn change_suspensions(
         &mut self,
-        inboxes: &mut Slots,
-        losses: &mut UnreportedLosses,
+        stored: &mut Snapshot,
         slot: Slot,
         change: &SuspensionChange,
     ) -> Option<Outcome> {
-        let inbox = inboxes.get_mut(slot)?;
+        let has_format_11 = stored.has_format_11();
+        let inbox = stored.inboxes.get_mut(slot)?;
         let last_node = inbox.last_node_if_offline();
         for (filters, is_suspended) in [(&change.resume, false), (&change.suspend, true)] {
             for filter in filters {
                 let Ok(at) = inbox.position_of(filter) else { continue };
                 let subscribed = &mut inbox.subscriptions[at];
-                if subscribed.is_suspended != is_suspended {
-                    self.filters.replace(slot, &inbox.client_id, Some((subscribed, last_node)), None);
-                    subscribed.is_suspended = is_suspended;
-                    if is_suspended && subscribed.qos != QoS::AtMostOnce {
-                        losses.add(Loss::of_client(LossReason::SubscriptionSuspended, &inbox.client_id), 1);
-                    }
-                    self.filters.replace(slot, &inbox.client_id, None, Some((subscribed, last_node)));
+                if subscribed.is_suspended() != is_suspended {
+                    let old = subscribed.clone();
+                    subscribed.suspension =
+                        if is_suspended { old.suspension_at(old.qos, has_format_11) } else { Suspension::Active };
+                    self.filters.replace(
+                        slot,
+                        &inbox.client_id,
+                        Some((&old, last_node)),
+                        Some((subscribed, last_node)),
+                    );
                 }
             }
         }

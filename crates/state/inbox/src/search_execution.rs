@@ -70,7 +70,7 @@ pub(crate) fn search_subscriptions(
         filter: subscription.filter().to_owned(),
         qos: subscription.qos,
         condition: subscription.condition().map(str::to_owned),
-        is_suspended: subscription.is_suspended,
+        is_suspended: subscription.is_suspended(),
         is_connected: inbox.connection.is_some(),
         node: Some(inbox.node),
     });

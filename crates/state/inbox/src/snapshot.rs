@@ -1,6 +1,6 @@
 //! The persistent state of an inbox group. All other state of the group is derived from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rollcall_types::{
@@ -10,6 +10,8 @@ use rollcall_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, InboxLimits};
+use crate::filling::Filling;
+use crate::limits::storage::SharedStorage;
 use crate::outcome::Outcome;
 use crate::parts::announcements::Announcements;
 use crate::parts::backlog::Backlog;
@@ -26,7 +28,8 @@ use crate::spool::pinned::PinnedState;
 use crate::spool::placement::Placement;
 use crate::spool::resync::{Resyncs, RuleHistory};
 use crate::spool::source_state::SourceState;
-use crate::user_limits::UserLimits;
+use crate::transitions::suspensions::KeptMessages;
+use crate::user_limits::{UserLimits, UserPolicies};
 
 /// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
 /// Its [`Sections`] are stored after those bytes.
@@ -89,6 +92,18 @@ pub struct Snapshot {
     /// See [`crate::InboxMaintenance::SetConfiguredLimits`].
     #[serde(skip)]
     pub(crate) configured_limits: Option<InboxLimits>,
+    /// `None` before storage format 11.
+    #[serde(skip)]
+    pub(crate) storage: Option<SharedStorage>,
+    #[serde(skip)]
+    pub(crate) user_policies: Arc<UserPolicies>,
+    #[serde(skip)]
+    pub(crate) filling: Filling,
+    #[serde(skip)]
+    pub(crate) kept: BTreeMap<ClientId, KeptMessages>,
+    /// The offline clients that have missed an event, and get a gap notice when they return.
+    #[serde(skip)]
+    pub(crate) missed_events: BTreeSet<Slot>,
 }
 
 /// The data that storage format 7 and later formats add to a [`Snapshot`].
@@ -98,9 +113,15 @@ pub struct Sections(Vec<Section>);
 /// This enum is stored, so add variants only at the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Section {
-    Policy { policy: QueuePolicy, excess_bytes: u64 },
+    Policy {
+        policy: QueuePolicy,
+        excess_bytes: u64,
+    },
     Drops(BTreeMap<Slot, Drops>),
-    Parked { next: u64, messages: BTreeMap<Arc<str>, Backlog<()>> },
+    Parked {
+        next: u64,
+        messages: BTreeMap<Arc<str>, Backlog<()>>,
+    },
     Spools(Box<Spools>),
     ReadChecks,
     QueueQos0(BTreeMap<Slot, LogIndex>),
@@ -116,6 +137,13 @@ enum Section {
     InitialLoads(BTreeMap<Arc<str>, u64>),
     Republished(AppliedSequences),
     ConfiguredLimits(InboxLimits),
+    Storage {
+        storage: SharedStorage,
+        user_policies: Arc<UserPolicies>,
+        filling: Filling,
+        missed_events: BTreeSet<Slot>,
+    },
+    Kept(BTreeMap<ClientId, KeptMessages>),
 }
 
 impl Snapshot {
@@ -177,6 +205,16 @@ impl Snapshot {
         }
 
         sections.extend(self.configured_limits.map(Section::ConfiguredLimits));
+        sections.extend(self.storage.map(|storage| Section::Storage {
+            storage,
+            user_policies: self.user_policies.clone(),
+            filling: self.filling.clone(),
+            missed_events: self.missed_events.clone(),
+        }));
+
+        if !self.kept.is_empty() {
+            sections.push(Section::Kept(self.kept.clone()));
+        }
 
         (!sections.is_empty()).then_some(Sections(sections))
     }
@@ -206,6 +244,13 @@ impl Snapshot {
                 Section::InitialLoads(loads) => self.spools.initial_loads = loads,
                 Section::Republished(applied) => self.republished = applied,
                 Section::ConfiguredLimits(limits) => self.configured_limits = Some(limits),
+                Section::Storage { storage, user_policies, filling, missed_events } => {
+                    self.storage = Some(storage);
+                    self.user_policies = user_policies;
+                    self.filling = filling;
+                    self.missed_events = missed_events;
+                }
+                Section::Kept(kept) => self.kept = kept,
             }
         }
 
@@ -224,16 +269,20 @@ impl Snapshot {
         self.configured_limits.is_some()
     }
 
+    pub(crate) fn has_format_11(&self) -> bool {
+        self.storage.is_some()
+    }
+
     pub(crate) fn set_user_limits(&mut self, revision: u64, limits: &Arc<UserLimits>) {
         if self.user_limits.as_ref().is_none_or(|(known, _)| *known < revision) {
             self.user_limits = Some((revision, limits.clone()));
         }
     }
 
-    /// Returns the member's inbox if its session is unexpired and its subscription has QoS 1 or 2.
+    /// Returns the member's inbox if its session is unexpired and its subscription is active at QoS 1 or 2.
     pub(crate) fn eligible_inbox(&self, slot: Slot, options: &Options) -> Option<&Inbox> {
         let inbox = self.inboxes.get(slot)?;
-        (options.qos != QoS::AtMostOnce && !inbox.has_expired(self.time)).then_some(inbox)
+        (options.qos != QoS::AtMostOnce && !options.is_suspended && !inbox.has_expired(self.time)).then_some(inbox)
     }
 
     /// Called when the queue has become empty, so that the next dropped message is reported to operators again.

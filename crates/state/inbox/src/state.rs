@@ -16,6 +16,7 @@ use crate::parts::drops::DropReport;
 use crate::parts::filter_index::FilterIndex;
 use crate::parts::inbox::{Inbox, Slot};
 use crate::parts::options::Options;
+use crate::parts::subscribed::Suspension;
 use crate::parts::window::ChangeWindow;
 use crate::query::LogPosition;
 use crate::queues::Queues;
@@ -57,7 +58,9 @@ impl InboxState {
         state.routing.index_patterns(&state.stored, false);
 
         let relayed = state.stored.relays.values().flat_map(|relay| relay.iter_from(0)).map(|(one, _)| one);
-        let orphans = state.stored.parked.values().chain([&state.stored.orphans]).flat_map(|all| all.iter_from(0));
+        let kept = state.stored.kept.values().flat_map(|by_filter| by_filter.values());
+        let backlogs = state.stored.parked.values().chain([&state.stored.orphans]).chain(kept);
+        let orphans = backlogs.flat_map(|all| all.iter_from(0));
         relayed.chain(orphans.map(|(one, ())| one)).for_each(|delivery| state.queues.needed.add_reference(delivery));
 
         let due = state.stored.drops.iter().filter(|(_, drops)| drops.report == DropReport::Due);
@@ -71,7 +74,12 @@ impl InboxState {
         inbox.deliveries().for_each(|delivery| self.queues.needed.add_reference(&delivery));
 
         let away_from = inbox.last_node_if_offline();
+        let kept = self.stored.kept.get(&inbox.client_id);
         for subscribed in &mut inbox.subscriptions {
+            if kept.is_some_and(|kept| kept.contains_key(subscribed.filter())) {
+                subscribed.suspension = Suspension::Keeping;
+            }
+
             self.routing.filters.intern(&mut subscribed.joined);
             self.routing.filters.replace(slot, &inbox.client_id, None, Some((subscribed, away_from)));
             self.routing.superseded_count += subscribed.superseded_count();
@@ -120,6 +128,7 @@ impl InboxState {
             step.for_each_message(|_| place.ordinal += 1);
         }
 
+        self.update_filling();
         self.routing.record_route_changes(&mut self.stored);
         self.shrink_excess();
         outcomes
@@ -160,16 +169,9 @@ impl InboxState {
         match operation {
             Operation::Attach(attach) => self.attach(batch.owner, attach),
             Operation::Detach { progress, sent_below, expiry_s } => self.detach(progress, *sent_below, *expiry_s),
-            Operation::Subscribe(attachment, subscriptions) => {
-                self.routing.subscribe(&mut self.stored, &mut self.queues.losses, slot(attachment)?, subscriptions)
-            }
-            Operation::Unsubscribe(attachment, filters) => {
-                self.routing.unsubscribe(&mut self.stored.inboxes, slot(attachment)?, filters)
-            }
-            Operation::ChangeSuspensions(attachment, change) => {
-                let slot = slot(attachment)?;
-                self.routing.change_suspensions(&mut self.stored.inboxes, &mut self.queues.losses, slot, change)
-            }
+            Operation::Subscribe(attachment, subscriptions) => self.subscribe(slot(attachment)?, subscriptions),
+            Operation::Unsubscribe(attachment, filters) => self.unsubscribe(slot(attachment)?, filters),
+            Operation::ChangeSuspensions(attachment, change) => self.change_suspensions(slot(attachment)?, change),
             Operation::Progress(lines) => Some(self.queues.apply_progress_reports(&mut self.stored, lines)),
             Operation::Publish(publish) => self.publish(publish, place),
             Operation::Accept { attachment, packet_id, publish, other_groups } => {
@@ -200,12 +202,7 @@ impl InboxState {
             InboxMaintenance::Subscribe(request) => return self.subscribe_offline(request),
             InboxMaintenance::ChangeSuspensions(client_id, epoch, change) => {
                 let (slot, _) = self.offline_inbox(client_id, *epoch)?;
-                return self.routing.change_suspensions(
-                    &mut self.stored.inboxes,
-                    &mut self.queues.losses,
-                    slot,
-                    change,
-                );
+                return self.change_suspensions(slot, change);
             }
             InboxMaintenance::SetIdentity(client_id, epoch, identity) => {
                 return self.set_identity(client_id, *epoch, identity);
@@ -215,6 +212,8 @@ impl InboxState {
             InboxMaintenance::ExtendSessions(extension) => self.extend_sessions(*extension),
             InboxMaintenance::SetLimits(limits) => self.set_limits(*limits),
             InboxMaintenance::SetConfiguredLimits(limits) => self.stored.configured_limits = Some(*limits),
+            InboxMaintenance::SetStorage(storage) => self.stored.storage = Some(*storage),
+            InboxMaintenance::SetUserPolicies(policies) => self.stored.user_policies = policies.clone(),
             InboxMaintenance::SetUserLimits { revision, limits } => self.stored.set_user_limits(*revision, limits),
             InboxMaintenance::SetPolicy(policy) => self.set_policy(*policy),
             InboxMaintenance::SetQueueQos0(is_on) => self.routing.set_queue_qos_0(&mut self.stored, *is_on),
@@ -249,7 +248,7 @@ impl InboxState {
     /// If the group is over its byte limit, raises the limit to the current usage plus the reserve.
     /// Inboxes with short queues then still get their even share of it.
     pub(crate) fn allow_excess_if_over_limit(&mut self) {
-        if self.stored.policy.is_some() && self.budget().group_bytes() > self.stored.limits.group_bytes {
+        if self.stored.policy.is_some() && self.budget().storage_usage().bytes > self.budget().storage_size().bytes {
             self.stored.excess_bytes = self.budget().bytes_beyond_pool();
         }
     }

@@ -1,25 +1,26 @@
-//! Derives the default limit on persistent sessions and their queues from a node's memory and disk.
+//! Derives the limits on persistent sessions and their queues from a node's disk and memory.
 
 use rollcall_types::NodeSize;
 
-/// The default of `inbox_bytes` on a small node, and the lowest one.
+/// The default of `inbox_bytes` on a node whose disk is unknown, or mostly reserved for spools.
 pub const INBOX_BYTES_DEFAULT_MIN: u64 = 4 << 30;
 /// The journal may grow to three times the limit. Snapshots and the other Raft groups get the fourth part.
 const DISK_DIVISOR: u64 = 4;
-/// Messages stay on disk, and sessions may use half of the limit at 1 KiB each. A device with a session takes about
-/// 1.4 KB of memory, so this share leaves two fifths of the memory free.
+/// Sessions may use half of this at 1 KiB each. A device with a session takes about 1.4 KB of memory, so they leave two
+/// fifths of the memory free.
 const MEMORY_EIGHTHS: u64 = 7;
 
 /// Returns the default of `inbox_bytes`. A node may hold every inbox group.
 #[must_use]
 pub fn default_inbox_bytes(node: NodeSize) -> u64 {
-    by_memory(node).min(by_disk(node)).max(INBOX_BYTES_DEFAULT_MIN)
+    let by_volume = (node.unreserved_bytes / DISK_DIVISOR).max(INBOX_BYTES_DEFAULT_MIN);
+    by_volume.min(node.usable_bytes.map_or(u64::MAX, |bytes| bytes / DISK_DIVISOR))
 }
 
-/// Names what the node needs for a higher default of `inbox_bytes`.
+/// Returns the limit on the memory of sessions and of the index of their messages, which stay on disk.
 #[must_use]
-pub fn inbox_shortage(node: NodeSize) -> &'static str {
-    shortage(by_memory(node), by_disk(node), default_inbox_bytes(node))
+pub fn inbox_memory_bytes(node: NodeSize) -> u64 {
+    if node.memory_bytes == 0 { INBOX_BYTES_DEFAULT_MIN } else { node.memory_bytes / 8 * MEMORY_EIGHTHS }
 }
 
 /// Names the resources that allow no more than `limit`.
@@ -31,43 +32,31 @@ pub(crate) fn shortage(by_memory: u64, by_disk: u64, limit: u64) -> &'static str
     }
 }
 
-fn by_memory(node: NodeSize) -> u64 {
-    node.memory_bytes / 8 * MEMORY_EIGHTHS
-}
-
-fn by_disk(node: NodeSize) -> u64 {
-    node.unreserved_bytes / DISK_DIVISOR
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn node(memory_gib: u64, disk_gib: u64) -> NodeSize {
-        NodeSize::new(Some(memory_gib << 30), Some(disk_gib << 30), None, 4 << 30)
+        NodeSize::new(Some(memory_gib << 30), Some(disk_gib << 30), None, 3 << 30)
+    }
+
+    #[test]
+    fn the_storage_follows_the_disk_whatever_the_memory() {
+        assert_eq!([node(1, 1_004), node(64, 1_004)].map(default_inbox_bytes), [250 << 30; 2]);
+        assert_eq!([node(1, 1_004), node(64, 8)].map(inbox_memory_bytes), [896 << 20, 56 << 30]);
     }
 
     #[test]
     fn a_small_or_unmeasured_node_gets_the_lowest_default() {
-        let unknown_memory = NodeSize::new(None, Some(1 << 40), None, 0);
-        let unknown_disk = NodeSize::new(Some(1 << 40), None, None, 0);
+        let unknown = NodeSize::new(None, None, None, 0);
 
-        for small in [node(1, 1_000), node(64, 8), node(64, 21), unknown_memory, unknown_disk] {
-            assert_eq!(default_inbox_bytes(small), 4 << 30, "{small:?}");
-        }
+        assert_eq!([node(64, 20), unknown].map(default_inbox_bytes), [4 << 30; 2]);
+        assert_eq!(inbox_memory_bytes(unknown), 4 << 30);
     }
 
     #[test]
-    fn millions_of_sessions_fit_on_a_large_node() {
-        let sessions = |size| default_inbox_bytes(size) / 2 / 1024;
-
-        assert!((4_200_000..5_000_000).contains(&sessions(node(23, 39))));
-        assert!((10_200_000..11_000_000).contains(&sessions(node(23, 98))));
-    }
-
-    #[test]
-    fn the_shortage_is_whatever_bounds_the_default() {
-        let nodes = [node(24, 40), node(24, 500), node(1, 500), node(1, 8)];
-        assert_eq!(nodes.map(inbox_shortage), ["disk", "memory", "memory", "memory and disk"]);
+    fn the_storage_never_needs_more_disk_than_other_files_leave() {
+        let usable = |gib: u64| default_inbox_bytes(NodeSize { usable_bytes: Some(gib << 30), ..node(8, 1_004) });
+        assert_eq!([8, 40].map(usable), [2 << 30, 10 << 30]);
     }
 }

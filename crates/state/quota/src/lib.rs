@@ -19,7 +19,7 @@ mod share;
 pub use file_budget::{FileBudget, FileCharge, SocketKind};
 pub use grants::{Grant, GrantTable, UsageReport};
 pub use identity_size::{identity_bytes, identity_shortage};
-pub use inbox_size::{INBOX_BYTES_DEFAULT_MIN, default_inbox_bytes, inbox_shortage};
+pub use inbox_size::{INBOX_BYTES_DEFAULT_MIN, default_inbox_bytes, inbox_memory_bytes};
 pub use keys::{LIMIT_KEYS, LimitKey, LimitScope};
 pub use limits::{
     LIMIT_PER_SECOND_MAX, Limits, LimitsError, PACKET_BYTES_MAX, PRESET_CLIENT_FILTERS, PRESET_RATE_MIN,

@@ -19,8 +19,6 @@ pub const STRING_BYTES_MAX: u32 = 65_535;
 const BURST_PERCENT_MAX: u32 = 1_000;
 const PRESET_CONNECTIONS_MAX: u32 = u32::MAX / PRESET_CLIENT_FILTERS;
 const MEMORY_QUEUE_DEFAULT: QueueSize = QueueSize { messages: 1_000, bytes: 64 << 20 };
-/// Holds 200 000 messages of 1 KiB with their topics.
-const PERSISTENT_QUEUE_BYTES_DEFAULT: u32 = 256 << 20;
 
 /// The limits of one client's queue. 0 disables a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -124,12 +122,12 @@ impl Default for Limits {
             client_filters: 0,
             client_queue_messages: None,
             client_queue_bytes: None,
-            queue_full: QueuePolicy::DropNewest,
+            queue_full: QueuePolicy::Wait,
             queue_qos0: false,
             client_inflight: 0,
             client_connects_per_minute: 0,
             client_takeovers_per_minute: 120,
-            session_expiry_max_s: 604_800,
+            session_expiry_max_s: 0,
             keep_alive_max_s: 0,
             packet_bytes_max: 1_048_576,
             payload_bytes_max: 1_048_576,
@@ -253,14 +251,10 @@ impl Limits {
         }
     }
 
-    /// Returns the limits of a persistent session's queue. It has a default message limit only if its byte limit is
-    /// disabled, because it would be unbounded otherwise.
+    /// Returns the limits of a persistent session's queue. By default, only the session storage limits it.
     #[must_use]
     pub fn persistent_queue(&self) -> QueueSize {
-        match self.client_queue_bytes.unwrap_or(PERSISTENT_QUEUE_BYTES_DEFAULT) {
-            0 => self.memory_queue(),
-            bytes => QueueSize { messages: self.client_queue_messages.unwrap_or(0), bytes },
-        }
+        QueueSize { messages: self.client_queue_messages.unwrap_or(0), bytes: self.client_queue_bytes.unwrap_or(0) }
     }
 
     fn cluster_rates(&self) -> [(&'static str, u32); 5] {

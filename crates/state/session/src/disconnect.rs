@@ -218,6 +218,7 @@ fn reason_for_refusal(refusal: ConnectRefusal) -> DisconnectReason {
         | ConnectRefusal::TooManyFailures
         | ConnectRefusal::OutOfFiles
         | ConnectRefusal::OutOfMemory
+        | ConnectRefusal::SessionStorageFull
         | ConnectRefusal::WillTooLarge => DisconnectReason::QuotaExceeded,
         ConnectRefusal::BadCredentials
         | ConnectRefusal::ExpiredCredentials

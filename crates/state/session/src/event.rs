@@ -134,11 +134,11 @@ pub enum PublishOutcome {
         /// Milliseconds to wait, at least 1.
         retry_after_ms: u64,
     },
-    /// The message is addressed to a single client that is offline. It is accepted but not delivered.
+    /// The message is addressed to a single client that has neither a connection nor a session. It is accepted but not delivered.
     NoReceiver,
     /// A limit on retained messages is reached. The message is not delivered.
     RetainedLimit,
-    /// A subscriber's queue is full, and `limits.queue_full` is `reject`.
+    /// A subscriber's queue is full, and its policy does not drop messages.
     QueueFull {
         /// Other subscribers may have received the message.
         may_have_happened: bool,

@@ -19,6 +19,8 @@ pub struct Limits {
     /// The longest session expiry that a client may use, in seconds. With 0 there is no limit: MQTT 5 clients get the
     /// expiry they request, and persistent MQTT 3 sessions never expire.
     pub session_expiry_max_s: u32,
+    /// Whether a denied MQTT 3 publish is acknowledged, instead of closing the connection.
+    pub acknowledges_denied_publishes: bool,
     /// Largest packet accepted, in bytes, announced to MQTT 5 clients (Maximum Packet Size).
     pub packet_bytes_max: u32,
     /// Largest payload accepted, in bytes; 0 means no limit.
@@ -44,7 +46,8 @@ impl Default for Limits {
             connect_timeout_ms: 10_000,
             keep_alive_max_s: 0,
             transport_timeouts: false,
-            session_expiry_max_s: 604_800,
+            session_expiry_max_s: 0,
+            acknowledges_denied_publishes: false,
             packet_bytes_max: 1024 * 1024,
             payload_bytes_max: 1024 * 1024,
             topic_bytes_max: 1024,

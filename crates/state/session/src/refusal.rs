@@ -38,6 +38,8 @@ pub enum ConnectRefusal {
     Unavailable,
     /// The broker cannot currently determine whether the client has a session.
     SessionsUnavailable,
+    /// The session storage has no room for another persistent session. The claim will be released.
+    SessionStorageFull,
     /// This node is not serving clients. No claim was made.
     NotServing,
     /// This node is draining. No claim was made.
@@ -58,7 +60,9 @@ impl ConnectRefusal {
     pub fn reason_code(self) -> Option<ReasonCode> {
         match self {
             ConnectRefusal::RateExceeded => Some(ReasonCode::ConnectionRateExceeded),
-            ConnectRefusal::TooManyConnections | ConnectRefusal::TooManyFailures => Some(ReasonCode::QuotaExceeded),
+            ConnectRefusal::TooManyConnections
+            | ConnectRefusal::TooManyFailures
+            | ConnectRefusal::SessionStorageFull => Some(ReasonCode::QuotaExceeded),
             ConnectRefusal::Flapping
             | ConnectRefusal::Busy
             | ConnectRefusal::OutOfFiles
@@ -98,6 +102,7 @@ impl ConnectRefusal {
             ConnectRefusal::OutOfMemory => "this node is low on memory",
             ConnectRefusal::Unavailable => "no quorum for the client's partition",
             ConnectRefusal::SessionsUnavailable => "the client's session is temporarily unavailable",
+            ConnectRefusal::SessionStorageFull => "the storage for persistent sessions is full",
             ConnectRefusal::NotServing => "this node is not serving clients",
             ConnectRefusal::ShuttingDown => "this node is shutting down",
             ConnectRefusal::Displaced => "displaced by a newer connection",
@@ -127,6 +132,7 @@ impl ConnectRefusal {
             ConnectRefusal::OutOfMemory => "memory",
             ConnectRefusal::Unavailable => "unavailable",
             ConnectRefusal::SessionsUnavailable => "sessions_unavailable",
+            ConnectRefusal::SessionStorageFull => "session_storage_full",
             ConnectRefusal::NotServing => "not_serving",
             ConnectRefusal::ShuttingDown => "shutting_down",
             ConnectRefusal::Displaced => "displaced",

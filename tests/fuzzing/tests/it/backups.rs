@@ -14,6 +14,7 @@ fn written() -> Vec<u8> {
         cluster_name: "lab".to_owned(),
         program: String::new(),
         has_sessions: false,
+        filters_at_delivery: false,
     };
 
     let (mut writer, mut bytes) = BackupWriter::begin(&head);

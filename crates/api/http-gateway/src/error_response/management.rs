@@ -215,6 +215,11 @@ impl From<RestoreError> for Problem {
                 bad("the backup is damaged: a checksum does not match. If the restore has already started, the \
                  cluster serves no clients until you send an intact copy of the same backup")
             }
+            RestoreError::NeedsFilterAtDelivery => conflict(
+                "needs_filter_at_delivery",
+                "nothing was restored: the backup's policies and queues rely on auth.filter_at_delivery. Set it to true \
+                 on all nodes of this cluster, restart them, and restore again",
+            ),
             RestoreError::PartitionCountMismatch => conflict(
                 "other_partitions",
                 "the backup's epochs are too high to merge its partitions; create a new cluster with the backup's \

@@ -130,7 +130,7 @@ pub(crate) async fn set_password(
 #[utoipa::path(
     delete,
     path = "/api/v1/users/{username}",
-    params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
+    params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("discard_records" = Option<bool>, Query, description = "confirms that the queued messages of the user's sessions are deleted")),
     responses((status = 204, description = "success")),
 )]
 pub(crate) async fn delete(
@@ -139,6 +139,11 @@ pub(crate) async fn delete(
     username: String,
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    call.submit_change(only_if, ManagedChange::DeleteUser { username }).await?;
+    let change = ManagedChange::DeleteUser { username };
+    if let Err(problem) = crate::check::discarding::ensure_confirmed(call, &change).await {
+        return Ok(problem.response());
+    }
+
+    call.submit_change(only_if, change).await?;
     Ok(condition::no_content())
 }

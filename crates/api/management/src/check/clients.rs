@@ -106,6 +106,11 @@ pub(super) async fn of_deleted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
         let message =
             format!("sessions that are deleted: {count} ({}); their queued messages: {queued}", quoted(examples));
         findings.push(ChangeFinding::warning("sessions_deleted", USERS, name, message));
+
+        if queued > 0 {
+            let message = format!("the queued messages of its sessions ({queued}) are discarded");
+            findings.push(ChangeFinding::warning(super::resources::RECORDS_DISCARDED, USERS, name, message));
+        }
     }
 
     findings.extend(online.iter().filter_map(|(name, tally)| tally.disconnected(USERS, name)));

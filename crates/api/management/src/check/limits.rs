@@ -99,7 +99,11 @@ impl<'a> LimitChange<'a> {
     fn of_storage(&self) -> Vec<ChangeFinding> {
         let before = self.before.persistent_queue();
         let after = self.after.persistent_queue();
-        let fate = if self.after.queue_full == QueuePolicy::Reject { "reject" } else { "drop" };
+        let fate = match self.after.queue_full {
+            QueuePolicy::Wait => "delay",
+            QueuePolicy::Reject => "reject",
+            QueuePolicy::DropNewest | QueuePolicy::DropOldest => "drop",
+        };
 
         let sizes: [(&str, u64, u64); 3] = [
             ("client_queue_bytes", before.bytes.into(), after.bytes.into()),
@@ -118,10 +122,7 @@ impl<'a> LimitChange<'a> {
     }
 
     fn of_policy(&self) -> Option<ChangeFinding> {
-        let was_rejecting = self.before.queue_full == QueuePolicy::Reject;
-        let is_rejecting = self.after.queue_full == QueuePolicy::Reject;
-
-        match (was_rejecting, is_rejecting) {
+        match (!self.before.queue_full.drops(), !self.after.queue_full.drops()) {
             (true, false) => {
                 Some(self.warning("messages_dropped", "queue_full", "full queues will drop acknowledged messages"))
             }

@@ -8,6 +8,7 @@ mod change_set;
 mod client_id_rules;
 mod clients;
 pub(crate) mod devices;
+pub(crate) mod discarding;
 mod group_labels;
 pub(crate) mod header;
 mod identities;
@@ -143,9 +144,11 @@ fn of_settings(changes: &ChangeSet) -> Vec<ChangeFinding> {
     findings
 }
 
+const NOT_CHECKED: &str = "not_checked";
+
 fn not_checked(section: &str, name: &str, what: &str) -> ChangeFinding {
     let message = format!("{what} could not be checked completely, so findings may be missing and counts too low");
-    ChangeFinding::warning("not_checked", section, name, message)
+    ChangeFinding::warning(NOT_CHECKED, section, name, message)
 }
 
 pub(crate) fn quoted(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {

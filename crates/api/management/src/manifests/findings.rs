@@ -4,7 +4,7 @@ use crate::{
     call::Call,
     check::{self, ChangeSet, lockout, resources::RECORDS_DISCARDED},
 };
-use rollcall_api_model::{ChangeAction, GivenManifest};
+use rollcall_api_model::{ChangeAction, ChangeFinding, GivenManifest};
 use rollcall_cluster::{ClusterState, ResourceKey, Role};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_manifest::{POLICIES, Plan, USERS, finding};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 pub(super) async fn check(
     call: &Call<'_>,
-    plan: &Plan,
+    plan: &mut Plan,
     given: &GivenManifest,
     timeout: Duration,
 ) -> Result<(), Problem> {
@@ -21,8 +21,17 @@ pub(super) async fn check(
     if plan.report.errors.is_empty() {
         let changes = call.read_state(|state| change_set(state, plan, given))?;
         let mut report = check::run(call.worker, changes, timeout).await;
-        // Otherwise a sink is deleted only after it has delivered its records.
-        report.findings.retain(|finding| given.discard_records || finding.code != RECORDS_DISCARDED);
+        // Otherwise a sink is deleted only after it has delivered its records, and a user with queues is not deleted.
+        let unconfirmed = report.findings.extract_if(.., |one| !given.discard_records && one.code == RECORDS_DISCARDED);
+        for ChangeFinding { section, name, message, .. } in unconfirmed.filter(|one| one.section == USERS) {
+            plan.report.errors.push(finding(
+                &section,
+                &name,
+                "",
+                format!("{message}; to allow that, add --discard-records"),
+            ));
+        }
+
         call.review.set_report(report);
     }
 

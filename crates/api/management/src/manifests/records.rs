@@ -2,10 +2,12 @@
 
 use crate::{
     call::Call,
-    check::resources::{self, Backlog},
+    check::{
+        discarding::RECORDS_PENDING,
+        resources::{self, Backlog},
+    },
     resources::problems::DetailedProblem,
 };
-use actix_http::StatusCode;
 use rollcall_api_model::{ChangeAction, ChangeTarget, ManifestPlan};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_manifest::finding;
@@ -16,8 +18,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Also the time that the other nodes get to stop using the deleted rules.
 const DRAIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const ADVICE: &str = "deliver or delete them first, or add --discard-records";
-const RECORDS_PENDING: Problem =
-    Problem::new(StatusCode::CONFLICT, "records_pending", "a sink or source has undelivered records");
 
 async fn backlog(call: &Call<'_>, ChangeTarget { section, name, .. }: &ChangeTarget) -> Result<Backlog, Problem> {
     call.in_runtime(resources::backlog(&*call.deps.integration, section, name)).await.map_err(|_| Problem::NO_QUORUM)

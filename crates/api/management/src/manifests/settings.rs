@@ -49,7 +49,7 @@ pub(crate) async fn export(call: &Call<'_>) -> Result<Response<Bytes>, DetailedP
 pub(crate) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
     let (mut plan, given) = planning::plan(call, request).await?;
     findings::reject_lockout(call, &mut plan, &given)?;
-    findings::check(call, &plan, &given, DRY_RUN_TIMEOUT).await?;
+    findings::check(call, &mut plan, &given, DRY_RUN_TIMEOUT).await?;
     let mut report = api::ManifestPlan { findings: call.review.findings().to_vec(), ..plan.report };
     report.warnings.extend(report.findings.iter().filter(|one| one.is_warning()).cloned().map(ManifestFinding::from));
     Ok(json(StatusCode::OK, &report))
@@ -63,9 +63,9 @@ pub(crate) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<Respo
     responses((status = 204, description = "success")),
 )]
 pub(crate) async fn apply(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
-    let (plan, given) = planning::plan(call, request).await?;
+    let (mut plan, given) = planning::plan(call, request).await?;
+    findings::check(call, &mut plan, &given, WRITE_TIMEOUT).await?;
     ensure_as_planned(&plan.report, &given.planned)?;
-    findings::check(call, &plan, &given, WRITE_TIMEOUT).await?;
     let Plan { report, policies, batches, sink_removal, .. } = plan;
     let integration = &call.deps.integration;
     let updated = targets(&report, ChangeAction::Update).filter(|target| target.section == SinkKind::PATH);

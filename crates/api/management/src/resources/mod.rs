@@ -11,6 +11,7 @@ pub(super) mod warning;
 
 use crate::{
     call::Call,
+    check::discarding,
     condition,
     fleets::{self, mute_expiry},
 };
@@ -19,8 +20,10 @@ use bytes::Bytes;
 use operations::ResourceOperations;
 use problems::DetailedProblem;
 use rollcall_api_model::{ResourceKindInfo, ResourceKinds, Resources};
+use rollcall_cluster::{ManagedChange, ResourceKey};
 use rollcall_contracts::Role;
 use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, request::body, response::json};
+use rollcall_resources::SourceKind;
 use rollcall_resources::{
     AlertMuteKind, AlertRuleKind, DynResourceKind, FleetKind, RESOURCE_KINDS, ResourceKind as _, SinkKind,
 };
@@ -123,6 +126,12 @@ async fn handle(
         Method::DELETE => {
             if [FleetKind::PATH, AlertRuleKind::PATH].contains(&kind.path) {
                 mute_expiry::delete_expired(call).await?;
+            }
+
+            if [SinkKind::PATH, SourceKind::PATH].contains(&kind.path) && call.caller.account().role >= kind.write_role
+            {
+                discarding::ensure_confirmed(call, &ManagedChange::DeleteResource(ResourceKey::new(kind.path, name)))
+                    .await?;
             }
 
             let future = pin!(operations.delete(name, condition::from_request(request)?));

@@ -2,7 +2,7 @@
 
 use crate::path::PREFIX;
 use rollcall_http_gateway::response::JSON;
-use rollcall_resources::{DynResourceKind, RESOURCE_NAME_CHARS_MAX};
+use rollcall_resources::{DynResourceKind, RESOURCE_NAME_CHARS_MAX, ResourceKind as _, SinkKind, SourceKind};
 use serde_json::{Map, Value, json};
 use utoipa::openapi::{
     Content, ObjectBuilder, OpenApi, Ref, RefOr, Required, Response, ResponseBuilder, Schema,
@@ -39,10 +39,19 @@ pub(crate) fn describe(document: &mut OpenApi, kind: &DynResourceKind) {
         .response("201", response("created", one()))
         .response("204", Response::new("valid, if the body has `\"dry_run\": true`"));
 
-    let delete = operation(format!("Deletes one {singular}."))
+    let mut delete = operation(format!("Deletes one {singular}."))
         .parameter(name())
         .parameter(if_match())
         .response("204", Response::new("success"));
+    if [SinkKind::PATH, SourceKind::PATH].contains(path) {
+        let confirmation = ParameterBuilder::new()
+            .name("discard_records")
+            .parameter_in(ParameterIn::Query)
+            .description(Some("confirms that its undelivered records and dead letters are deleted"))
+            .schema(Some(verbatim(json!({"type": "boolean"}))));
+        delete = delete.parameter(confirmation);
+    }
+
     for (method, operation) in [(HttpMethod::Get, get), (HttpMethod::Put, put), (HttpMethod::Delete, delete)] {
         document.paths.add_path_operation(format!("{PREFIX}{path}/{{name}}"), vec![method], operation);
     }

@@ -56,7 +56,6 @@ pub struct MessageFields<'a> {
     is_binary: Cell<bool>,
     /// True once the current evaluation has read a field of JSON that is too large to parse.
     has_read_oversized: Cell<bool>,
-    exceeds_limits: Cell<bool>,
     /// The positions of the user properties, ordered by name and then by position.
     sorted_properties: OnceCell<Vec<usize>>,
     last_result: Cell<Option<(ConditionId, bool)>>,
@@ -72,7 +71,6 @@ impl<'a> MessageFields<'a> {
             json: OnceCell::new(),
             is_binary: Cell::new(false),
             has_read_oversized: Cell::new(false),
-            exceeds_limits: Cell::new(false),
             sorted_properties: OnceCell::new(),
             last_result: Cell::new(None),
             limit: None,
@@ -115,26 +113,27 @@ impl<'a> MessageFields<'a> {
         self.publisher
     }
 
-    /// Evaluates the condition with this id. The last result is cached, because many subscribers share one condition.
+    /// Returns `None` if a limit on work or JSON size leaves it open whether the message satisfies the condition.
     #[must_use]
-    pub fn satisfies(&self, id: ConditionId, condition: &Condition) -> bool {
-        let cached = self.last_result.get().filter(|(last, _)| *last == id);
-        let result = cached.map_or_else(|| self.evaluate(condition), |(_, result)| result);
-        self.last_result.set(Some((id, result)));
-        result
-    }
+    pub fn satisfies(&self, condition: &Condition) -> Option<bool> {
+        let Some(passes) = condition.evaluate(self) else {
+            let total = OVER_LIMIT_TOTAL.fetch_add(1, atomic::Ordering::Relaxed) + 1;
 
-    /// Returns true if a condition has rejected the message at a limit on work or JSON size, so it might have passed.
-    #[must_use]
-    pub fn exceeds_limits(&self) -> bool {
-        self.exceeds_limits.get()
-    }
+            // Logged less and less often, because publishers decide how often this happens.
+            if total.is_power_of_two() {
+                tracing::warn!(
+                    topic = ?self.message.topic,
+                    condition = ?condition.text(),
+                    total,
+                    "a condition exceeded the work limit; simplify it"
+                );
+            }
 
-    /// Carries [`Self::exceeds_limits`] over from the evaluation of the known results.
-    #[must_use]
-    pub fn exceeding_limits(self, exceeds_limits: bool) -> Self {
-        self.exceeds_limits.set(exceeds_limits);
-        self
+            self.has_read_oversized.set(false);
+            return None;
+        };
+
+        self.finish_evaluation(passes)
     }
 
     /// Returns true if the payload starts like JSON, but is too large to parse.
@@ -145,11 +144,13 @@ impl<'a> MessageFields<'a> {
         payload.len() > JSON_BYTES_MAX && matches!(start.find(|byte| !byte.is_ascii_whitespace()), Some(b'{' | b'['))
     }
 
-    fn finish_evaluation(&self, passes: bool) -> bool {
-        if self.has_read_oversized.take() && !passes {
-            self.exceeds_limits.set(true);
-        }
-        passes
+    fn finish_evaluation(&self, passes: bool) -> Option<bool> {
+        (!self.has_read_oversized.take() || passes).then_some(passes)
+    }
+
+    /// A subscriber gets a message that may satisfy its condition, because withholding it could lose it.
+    fn may_satisfy(&self, condition: &Condition) -> bool {
+        self.satisfies(condition).unwrap_or(true)
     }
 
     fn payload_text(&self) -> Option<&str> {
@@ -211,31 +212,12 @@ impl<'a> MessageFields<'a> {
         limit.spend(condition.text().len() * CONDITION_BYTE_COST).then_some(())?;
         let granted = limit.remaining.get();
         if granted > INLINE_WORK_BYTES_MAX {
-            return Some(self.evaluate(condition));
+            return Some(self.may_satisfy(condition));
         }
 
         let (result, unused) = condition.evaluate_within(self, granted).unwrap_or_default();
         // This also fails if the payload was too large to parse, which made its fields NULL.
-        limit.spend(granted - unused).then(|| self.finish_evaluation(result))
-    }
-
-    fn evaluate(&self, condition: &Condition) -> bool {
-        condition.evaluate(self).map(|passes| self.finish_evaluation(passes)).unwrap_or_else(|| {
-            self.exceeds_limits.set(true);
-            let total = OVER_LIMIT_TOTAL.fetch_add(1, atomic::Ordering::Relaxed) + 1;
-
-            // Logged less and less often, because publishers decide how often this happens.
-            if total.is_power_of_two() {
-                tracing::warn!(
-                    topic = ?self.message.topic,
-                    condition = ?condition.text(),
-                    total,
-                    "a message was filtered out because its condition exceeded the work limit; simplify the condition"
-                );
-            }
-
-            false
-        })
+        limit.spend(granted - unused).then(|| self.finish_evaluation(result).unwrap_or(true))
     }
 }
 
@@ -246,9 +228,13 @@ impl ConditionCheck for MessageFields<'_> {
 
     fn try_evaluate(&self, condition: &Arc<SubscriptionCondition>) -> Option<bool> {
         let (id, Ok(parsed)) = (condition.id, &condition.parsed) else { return Some(false) };
-        let Some(limit) = &self.limit else { return Some(self.satisfies(id, parsed)) };
-
         let cached = self.last_result.get().filter(|(last, _)| *last == id).map(|(_, result)| result);
+        let Some(limit) = &self.limit else {
+            let result = cached.unwrap_or_else(|| self.may_satisfy(parsed));
+            self.last_result.set(Some((id, result)));
+            return Some(result);
+        };
+
         let result = cached.or_else(|| limit.known.get(&id).copied()).or_else(|| self.evaluate_inline(limit, parsed));
         match result {
             Some(result) => self.last_result.set(Some((id, result))),

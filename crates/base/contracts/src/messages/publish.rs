@@ -222,6 +222,11 @@ pub trait PeerPublisher: Send + Sync + 'static {
     /// timeout. Do not call this in a loop: a node without a serving term returns a new future on every call.
     fn inbox_routes_pending(&self) -> Option<RoutePropagation>;
 
+    /// Returns true if a message on this topic may be for a persistent queue that is over half full.
+    fn leads_to_filling_queue(&self, _topic: &str) -> bool {
+        false
+    }
+
     /// Sends a QoS 0 message to the given peers, in order per peer. Never blocks: if a peer's queue is full, the
     /// message is dropped and counted.
     fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>);

@@ -95,20 +95,7 @@ fn a_payload_that_is_binary_invalid_too_deep_or_too_large_has_null_fields() {
 }
 
 #[test]
-fn the_last_result_is_reused_only_for_the_same_id() {
-    let message = message("t", "", &[]);
-    let fields = MessageFields::new(&message, None);
-
-    let [yes, no] = ["qos = 1", "qos = 2"].map(|text| Condition::parse(text).unwrap());
-    let [yes_id, no_id] = [&yes, &no].map(|condition| ConditionId::of(condition.text()));
-    assert!(fields.satisfies(yes_id, &yes));
-    assert!(fields.satisfies(yes_id, &no), "the condition is not evaluated again");
-    assert!(!fields.satisfies(no_id, &no));
-    assert!(fields.satisfies(yes_id, &yes));
-}
-
-#[test]
-fn only_a_rejection_that_read_oversized_json_exceeds_the_limits() {
+fn only_a_rejection_that_read_oversized_json_is_undecided() {
     let json = format!(r#"{{"a":1,"b":"{}"}}"#, "x".repeat(1 << 20));
     let binary = "x".repeat(2 << 20);
     for (payload, text, exceeds) in [
@@ -119,7 +106,6 @@ fn only_a_rejection_that_read_oversized_json_exceeds_the_limits() {
     ] {
         let message = message("t", payload.as_str(), &[]);
         let fields = MessageFields::new(&message, None);
-        let _passes = fields.satisfies(ConditionId::of(text), &Condition::parse(text).unwrap());
-        assert_eq!(fields.exceeds_limits(), exceeds, "{text}");
+        assert_eq!(fields.satisfies(&Condition::parse(text).unwrap()).is_none(), exceeds, "{text}");
     }
 }

@@ -18,7 +18,7 @@ const INVALID_JSON: &str = "the payload is not valid JSON in UTF-8, so it fills 
 pub trait DiscardObserver: Send + Sync {
     fn named_outputs(&self) -> NamedOutputs;
 
-    /// Called after the commit of rows that lack values, with the cause for one of them.
+    /// Called after records were rejected because their rows would lack values, with the cause for one of them.
     fn discarded(&self, rows: u64, cause: String);
 }
 

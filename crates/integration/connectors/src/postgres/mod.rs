@@ -189,8 +189,7 @@ enum Attempt {
 }
 
 impl PostgresSink {
-    fn report_discards(&self, mut discards: Vec<(usize, String)>, outcomes: &[RecordOutcome]) {
-        discards.retain(|(index, _)| outcomes[*index] == RecordOutcome::Delivered);
+    fn report_discards(&self, mut discards: Vec<(usize, String)>) {
         let rows = discards.len() as u64;
         if let Some((observer, (_, cause))) = self.observer.as_ref().zip(discards.pop()) {
             observer.discarded(rows, cause);
@@ -278,7 +277,7 @@ impl PostgresSink {
                 result => result?,
             };
 
-            self.report_discards(rows.discards, &outcomes);
+            self.report_discards(rows.discards);
             self.tables = Some(tables);
             self.discarded.clear();
             self.note_outcomes(batch, &outcomes);

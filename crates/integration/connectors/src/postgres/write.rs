@@ -27,7 +27,7 @@ pub(super) struct Batch<'a> {
     pub(super) records: &'a [SinkRecord],
     pub(super) outputs: &'a NamedOutputs,
     pub(super) known_columns: &'a KnownColumns,
-    /// Receives the position of each record whose row lacks a value, with the cause.
+    /// Receives the position of each record that is rejected because its row would lack a value, with the cause.
     pub(super) discards: Vec<(usize, String)>,
 }
 
@@ -173,8 +173,11 @@ fn new_rows(
     let mut rows = Vec::with_capacity(batch.records.len());
     for (index, outcome) in outcomes.iter_mut().enumerate().filter(|(index, one)| !one.is_settled() && select(*index)) {
         *outcome = match checked_cells(mapping, batch.outputs, batch.known_columns, &batch.records[index].record) {
-            Ok((cells, discard)) => {
-                batch.discards.extend(discard.map(|cause| (index, cause)));
+            Ok((_, Some(cause))) => {
+                batch.discards.push((index, cause.clone()));
+                RecordOutcome::Rejected(cause)
+            }
+            Ok((cells, None)) => {
                 rows.push(Row { index, cells });
                 RecordOutcome::Delivered
             }

@@ -5,7 +5,7 @@ mod pinned;
 pub(crate) mod usage;
 
 use crate::{
-    bridged, chains,
+    ViaKey, bridged, chains,
     evaluation::{Context, Evaluation},
     exporter::usage::SpoolUsage,
     lookalikes,
@@ -28,7 +28,7 @@ use rollcall_resources::{
         VIA_PROPERTY, WhenFull, stamp_record,
     },
 };
-use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, QoS, Record};
+use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, Record};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -38,6 +38,7 @@ const LOG_TARGET: &str = "rollcall_broker::export";
 pub struct ExportConfig {
     pub node_name: String,
     pub cluster_id: String,
+    pub via_key: ViaKey,
     /// The limit for all spools together.
     pub spool_bytes: u64,
 }
@@ -171,8 +172,6 @@ impl Exporter {
 
         // Fails if a full spool rejects the message. Without an output, the record is that of a failure.
         let add_sinks = |export: &mut Export, rule: &CompiledRule, output: Option<&Record>| {
-            // Format 7 has promised that the failure of such a rule rejects no message.
-            let may_reject = if_full == IfFull::Reject && (output.is_some() || !rule.statement.is_basic());
             for (name, sink) in rule.sinks.iter().filter_map(|name| sinks.get_key_value(name)) {
                 let id = SpoolId::Sink(name.clone());
                 if export.spools.contains(&id)
@@ -190,7 +189,7 @@ impl Exporter {
                 match is_full {
                     false => export.spools.push(id),
                     true if hop.is_some_and(|hop| self.may_overfill(hop, name, sink)) => export.spools.push(id),
-                    true if may_reject && sink.when_full == WhenFull::Reject => {
+                    true if if_full == IfFull::Reject && sink.when_full == WhenFull::Reject => {
                         return Err(FullSink { name: name.clone(), rule_failure: None });
                     }
                     true => export.dropped.push(id),
@@ -201,7 +200,6 @@ impl Exporter {
         };
 
         let mut dead_letters = Vec::new();
-        let mut unevaluated = 0;
 
         // All `SELECT *` rules and the history share one copy.
         let mut unchanged = empty.clone();
@@ -228,7 +226,6 @@ impl Exporter {
                 }
             }
 
-            unevaluated += usize::from(evaluation.is_skipped_without_dead_letter(&fields));
             results.push((&rule.name, result, evaluation.error().cloned()));
 
             if matches!(evaluation.output, Ok(RuleOutput::Unchanged)) {
@@ -248,10 +245,6 @@ impl Exporter {
         }
 
         // Counted only now, because a message that is rejected for a full spool is evaluated again.
-        if unevaluated > 0 && record.message.qos > QoS::AtMostOnce {
-            self.accounting.record_loss(Loss::of_client(LossReason::EvaluationFailed, &record.client_id), unevaluated);
-        }
-
         for (rule, result, error) in results {
             self.rule_counters.record(rule, result);
             if let Some(error) = error {
@@ -316,13 +309,22 @@ impl Exporter {
         is_republished: bool,
     ) -> bool {
         let is_this_sink = |via: &str| via.split_once('/') == Some((&self.config.cluster_id, name));
-        let is_marked =
-            record.message.properties.user.iter().any(|(name, value)| name == VIA_PROPERTY && is_this_sink(value));
+        let message = &record.message;
+        let mark = message.properties.user.iter().find(|(name, value)| name == VIA_PROPERTY && is_this_sink(value));
+        let is_trusted = |via: &str| {
+            source.is_some()
+                || (is_republished && sink.is_republish())
+                || sink.trusts_via_from(&record.username)
+                || self.config.via_key.has_proof(via, message)
+        };
+
         (matches!(sink.target, SinkTarget::Mqtt(_)) && source == Some(&sink.endpoint))
-            || (is_marked
-                && (source.is_some()
-                    || (is_republished && sink.is_republish())
-                    || sink.trusts_via_from(&record.username)))
+            || mark.is_some_and(|(_, via)| is_trusted(via))
+    }
+
+    #[must_use]
+    pub fn via_key(&self) -> ViaKey {
+        self.config.via_key
     }
 
     fn may_overfill(&self, hop: &chains::Hop, name: &str, sink: &CompiledSink) -> bool {
@@ -339,7 +341,11 @@ impl Exporter {
     #[must_use]
     pub fn is_full(&self, name: &str, sink: &CompiledSink, may_overdraw: bool) -> bool {
         let mut usage = self.usage.lock();
-        let limit = self.share_of(name, &mut usage).min(sink.spool_bytes_max);
+        let share = self.share_of(name, &mut usage);
+
+        // Wills and events have no publisher that could wait, so only the space of all spools limits them.
+        let ignores_own_limit = may_overdraw && sink.when_full == WhenFull::Reject;
+        let limit = if ignores_own_limit { share } else { share.min(sink.spool_bytes_max) };
         usage.of_sink(name) >= limit.saturating_add(if may_overdraw { limit / OVERDRAFT_DIVISOR } else { 0 })
     }
 

@@ -9,6 +9,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use rollcall_contracts::InboxLog as _;
+use rollcall_export::ViaKey;
 use rollcall_inbox::{Health, InboxMaintenance, Placement, SinkSpools, Spool, SpoolChange, SpoolId, SpoolPosition};
 use rollcall_raft::{SpoolPage, read_spool};
 use rollcall_resources::integration::CompiledSink;
@@ -58,6 +59,10 @@ impl RemoteLog {
 impl SinkLog for RemoteLog {
     fn origin(&self) -> (&str, InboxGroup) {
         (&self.leader.node.config.cluster_id, self.state.group)
+    }
+
+    fn via_key(&self) -> ViaKey {
+        self.leader.node.broker.exporter.via_key()
     }
 
     fn observe(&mut self) -> Spool {

@@ -2,6 +2,7 @@
 
 use crate::{leader::GroupLeader, placement, resync::ResyncHold, retried_records};
 use async_trait::async_trait;
+use rollcall_export::ViaKey;
 use rollcall_inbox::{Advance, Health, Placement, SinkSpools, Spool, SpoolChange, SpoolId, SpoolPosition};
 use rollcall_raft::AppliedPosition;
 use rollcall_resources::integration::CompiledSink;
@@ -23,6 +24,10 @@ const CONFIRMATION_VALIDITY: Duration = Duration::from_secs(1);
 pub trait SinkLog: Send {
     /// Returns the cluster id and the group.
     fn origin(&self) -> (&str, InboxGroup);
+
+    fn via_key(&self) -> ViaKey {
+        ViaKey::default()
+    }
 
     /// Returns the current state of the spool.
     fn observe(&mut self) -> Spool;
@@ -127,6 +132,10 @@ impl ReplicatedLog {
 impl SinkLog for ReplicatedLog {
     fn origin(&self) -> (&str, InboxGroup) {
         (&self.leader.node.config.cluster_id, self.leader.group)
+    }
+
+    fn via_key(&self) -> ViaKey {
+        self.leader.node.broker.exporter.via_key()
     }
 
     fn observe(&mut self) -> Spool {

@@ -106,14 +106,12 @@ pub(crate) enum Verdict {
 pub(crate) fn verdict(outcome: PublishOutcome) -> Verdict {
     match outcome {
         PublishOutcome::Accepted { .. } => Verdict::Published,
-        PublishOutcome::NoReceiver => Verdict::Drop("the addressed client is offline"),
+        PublishOutcome::NoReceiver => Verdict::Drop("the addressed client has no session"),
         PublishOutcome::NotAuthorized => Verdict::Drop("the source may not publish to this topic"),
         PublishOutcome::RetainedLimit => Verdict::Drop("a limit on retained messages is reached"),
         PublishOutcome::OverQuota { .. } => Verdict::Retry("cannot publish: clients use the whole quota"),
         PublishOutcome::SpoolFull => Verdict::Retry("cannot publish: the spool of a sink is full"),
-        PublishOutcome::QueueFull { .. } => {
-            Verdict::Retry("cannot publish: a subscriber's queue is full, and limits.queue_full is reject")
-        }
+        PublishOutcome::QueueFull { .. } => Verdict::Retry("cannot publish: a subscriber's queue is full"),
         PublishOutcome::Failed | PublishOutcome::Unavailable { .. } => Verdict::Retry(CLUSTER_UNAVAILABLE),
     }
 }

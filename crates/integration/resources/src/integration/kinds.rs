@@ -52,7 +52,7 @@ impl ResourceKind for RuleKind {
     }
 }
 
-/// A script that does not know the field must not widen the trust.
+/// A script that does not know the field must not start a loop.
 fn complete_via_users(body: &mut Map<String, Value>, write: &ResourceWrite<'_>) {
     const FIELD: &str = "via_users";
     if body.get(FIELD).is_none_or(Value::is_null)

@@ -85,7 +85,7 @@ pub struct SinkSettings {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(default = false)]
     pub(crate) initial_load: bool,
-    /// The users whose `rollcall-via` keeps a message from this sink; `*` is all, as is the default.
+    /// The users whose `rollcall-via` needs no proof to keep a message from this sink; `*` is all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) via_users: Option<Vec<String>>,
     #[serde(default)]
@@ -261,7 +261,7 @@ impl CompiledSink {
     /// Returns true if a client of this user may claim that its message has already passed through the sink.
     #[must_use]
     pub fn trusts_via_from(&self, username: &str) -> bool {
-        self.via_users.as_ref().is_none_or(|users| users.iter().any(|user| user == "*" || user == username))
+        self.via_users.as_ref().is_some_and(|users| users.iter().any(|user| user == "*" || user == username))
     }
 
     /// Returns the client id whose inbox group stores all records, or `None` if they stay in their publishers' groups.

@@ -7,7 +7,7 @@ use rollcall_cluster::{LIMITS_KIND, ResourceBody, Resources};
 use rollcall_quota::{
     LIMIT_KEYS, LimitOverrides, LimitScope, Limits, LimitsError, OVERRIDABLE_KEYS, check_overridable,
 };
-use rollcall_types::QueuePolicy;
+use rollcall_types::{QueuePolicy, formats};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 
 /// The largest integer in TOML, so that an export can hold every value.
 const INBOX_BYTES_MAX: u64 = i64::MAX.unsigned_abs();
-/// A smaller size is a number whose unit was forgotten, and would drop acknowledged messages at once.
+/// A smaller size is a number whose unit was forgotten, and would stop publishers at once.
 const INBOX_BYTES_MIN: u64 = 1 << 20;
 const CLIENT_QUEUE_BYTES_MIN: u64 = 16 << 10;
 
@@ -86,6 +86,11 @@ impl ResourceKind for LimitsKind {
         check_size("client_queue_bytes", overrides.client_queue_bytes.map(u64::from), CLIENT_QUEUE_BYTES_MIN)?;
 
         overrides.validate_with(&Limits::default(), 1).map_err(|error| invalid(&error))
+    }
+
+    fn format_version(body: &LimitsBody) -> u8 {
+        let waits = body.overrides().is_ok_and(|overrides| overrides.queue_full == Some(QueuePolicy::Wait));
+        if waits { formats::WAITING_PUBLISHERS } else { formats::MIN_SERVING_FORMAT }
     }
 
     fn compile(mut entries: Vec<(String, LimitsBody)>) -> LimitOverrides {

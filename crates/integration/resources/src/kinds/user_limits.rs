@@ -2,6 +2,7 @@
 
 use crate::{InvalidResource, ResourceKind};
 use rollcall_inbox::{USER_LIMITS_KIND, UserLimit, UserLimits};
+use rollcall_types::{QueuePolicy, formats};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::num::{NonZeroU16, NonZeroU64};
@@ -30,6 +31,19 @@ pub struct UserLimitBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, minimum = 1, maximum = 1024)]
     inflight: Option<u16>,
+    /// Replaces `limits.queue_full`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, inline)]
+    queue_full: Option<UserQueuePolicy>,
+}
+
+/// A publisher is rejected or not by the cluster's policy, because one message can be for several users.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum UserQueuePolicy {
+    Wait,
+    DropNewest,
+    DropOldest,
 }
 
 pub struct UserLimitKind;
@@ -53,8 +67,12 @@ impl ResourceKind for UserLimitKind {
             return Err(InvalidResource::new("", "must have either username or username_prefix"));
         }
 
-        if body.queue_messages.is_none() && body.queue_bytes.is_none() && body.inflight.is_none() {
-            return Err(InvalidResource::new("", "must set queue_messages, queue_bytes or inflight"));
+        if body.queue_messages.is_none()
+            && body.queue_bytes.is_none()
+            && body.inflight.is_none()
+            && body.queue_full.is_none()
+        {
+            return Err(InvalidResource::new("", "must set queue_messages, queue_bytes, queue_full or inflight"));
         }
 
         if body.queue_bytes == Some(0) {
@@ -71,6 +89,10 @@ impl ResourceKind for UserLimitKind {
         Ok(())
     }
 
+    fn format_version(body: &UserLimitBody) -> u8 {
+        if body.queue_full.is_some() { formats::WAITING_PUBLISHERS } else { formats::MIN_SERVING_FORMAT }
+    }
+
     fn compile(entries: Vec<(String, UserLimitBody)>) -> UserLimits {
         let mut all = UserLimits::default();
         for (_, body) in entries {
@@ -78,6 +100,11 @@ impl ResourceKind for UserLimitKind {
                 queue_messages: body.queue_messages,
                 queue_bytes: body.queue_bytes.and_then(NonZeroU64::new),
                 inflight: body.inflight.and_then(NonZeroU16::new),
+                queue_full: body.queue_full.map(|policy| match policy {
+                    UserQueuePolicy::Wait => QueuePolicy::Wait,
+                    UserQueuePolicy::DropNewest => QueuePolicy::DropNewest,
+                    UserQueuePolicy::DropOldest => QueuePolicy::DropOldest,
+                }),
             };
             all.by_username.extend(body.username.map(|username| (username, limit)));
             all.by_prefix.extend(body.username_prefix.map(|prefix| (prefix, limit)));

@@ -1,9 +1,10 @@
 //! Applies changes of users, policies and block rules to this node's connections and sessions.
 //!
 //! A connection that is no longer allowed is closed. A subscription that is no longer allowed is suspended until it is
-//! allowed again: no MQTT version has a packet that would make the client subscribe again. Queued messages stay, since
-//! they were allowed when they arrived; `connection/read_checks.rs` has the exceptions. Under `auth.filter_at_delivery`,
-//! non-shared subscriptions stay active, and each message is checked instead.
+//! allowed again, and a persistent session keeps its messages meanwhile. No MQTT packet reports that, so at QoS 1 and 2
+//! the connection is closed once. Queued messages stay, since they were allowed when they arrived;
+//! `connection/read_checks.rs` has the exceptions. Under `auth.filter_at_delivery`, non-shared subscriptions stay active,
+//! and each message is checked instead.
 //! `access/offline.rs` checks the offline sessions in inboxes.
 
 pub(crate) mod logins;
@@ -28,7 +29,7 @@ use crate::{
 use rollcall_cluster::{BlockKind, BlockRule, CompiledBlockRules};
 use rollcall_contracts::{Admission, ConnectPermission, LeaseGate, PresenceStore, RefusedAction};
 use rollcall_session::CloseReason;
-use rollcall_types::{ClientId, ClusterTime, Epoch, Subscription};
+use rollcall_types::{ClientId, ClusterTime, Epoch, QoS, Subscription};
 use std::{net::IpAddr, sync::Arc};
 use tokio::sync::Notify;
 
@@ -207,8 +208,14 @@ impl AccessEnforcer {
         let session = &connection.session;
         let is_allowed = |one: &Subscription| connection.may_subscribe(&self.admission, &one.filter, one.qos);
         for one in self.subscriptions.update_suspensions(session, connection.number, is_allowed) {
-            let denial = requester.subscribe_denied(&one).with_consequence("the subscription was suspended");
-            self.refusals.record_for(connection, denial);
+            let consequence = if one.qos == QoS::AtMostOnce {
+                "the subscription was suspended"
+            } else {
+                connection.request_close(CloseReason::NotAuthorized);
+                "the subscription was suspended, and the connection was closed"
+            };
+
+            self.refusals.record_for(connection, requester.subscribe_denied(&one).with_consequence(consequence));
         }
     }
 

@@ -28,9 +28,7 @@ use crate::{
     wills::catch_up::FeedCatchUp,
 };
 use futures_util::future::{BoxFuture, OptionFuture};
-use rollcall_contracts::{
-    Admission, ClaimGranted, Loss, LossReason, PendingOutcome, PresenceStore, RetainedPosition, mutants::Mutant,
-};
+use rollcall_contracts::{Admission, ClaimGranted, PendingOutcome, PresenceStore, RetainedPosition, mutants::Mutant};
 use rollcall_export::{Exporter, receipts::Receipts};
 use rollcall_inbox::{Attach, AttachResult, Operation, Outcome, RetainedOffset, Subscription, UNREPORTED_MAX};
 use rollcall_session::{CloseReason, ConnectRefusal, InboxStart};
@@ -159,7 +157,7 @@ impl InboxAttacher {
     }
 
     /// Commits the attach in the client's inbox group. Returns the attach, and the release of old receipts that the
-    /// caller must await. Returns `None` if the session needs no inbox, or the group is full.
+    /// caller must await. Returns `None` if the session needs no inbox.
     async fn commit_attach(
         &self,
         request: &SessionRequest,
@@ -206,10 +204,14 @@ impl InboxAttacher {
         let Some((mut attached, suspended)) =
             readers.link.attach(request, granted.epoch, session_epoch, incarnation, &self.session_tasks).await?
         else {
-            // The group is full. The client is accepted, but its session is not stored.
             self.metrics.record_limit_hit("inbox_bytes");
-            self.metrics.record_loss(Loss::of_client(LossReason::SessionNotStored, &request.client_id), 1);
-            return Ok(None);
+
+            // A session that ends with its connection loses nothing without an inbox.
+            return if request.attach_params.session_expiry_s == 0 {
+                Ok(None)
+            } else {
+                Err(ConnectRefusal::SessionStorageFull)
+            };
         };
 
         // If the attach has ended the client's previous session, report that.

@@ -16,7 +16,7 @@ use rollcall_contracts::{MessageFields, NodeDelivery};
 use rollcall_inbox::counted_bytes;
 use rollcall_resources::integration::TraceEvent;
 use rollcall_routing::ConditionCheck as _;
-use rollcall_types::{ClientId, Message, QoS, QueuePolicy};
+use rollcall_types::{ClientId, Message};
 use std::{collections::HashSet, sync::Arc};
 
 /// The size of a publisher's deferred messages from which it gets backpressure.
@@ -93,11 +93,8 @@ impl LocalDelivery {
     fn drop_deferred(&self, message: &Message, mut matches: MatchedSessions, backpressure: &mut Backpressure) {
         merge_by_session(&mut matches);
         for MatchedSession { session, qos, .. } in matches {
-            self.count_overflow(&session, 1, qos.min(message.qos));
+            self.refuse(&session, qos.min(message.qos), backpressure);
             self.traces.record(message.properties.trace_id(), &session.client_id, TraceEvent::QueueFull);
-            if qos.min(message.qos) > QoS::AtMostOnce && self.session_limits.queue_policy() == QueuePolicy::Reject {
-                backpressure.rejected_by.push(session.number);
-            }
         }
     }
 

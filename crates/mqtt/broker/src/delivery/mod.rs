@@ -157,19 +157,11 @@ impl LocalDelivery {
         true
     }
 
-    /// Proposes a message for this session's inbox only. If the proposal queue is full, counts a drop and returns
-    /// false.
-    fn send_to_inbox(&self, session: &ClientSession, link: &InboxLink, delivery: Delivery) -> bool {
-        let is_queue_full = link.group.log.wait_for_capacity(link.group.id).is_some();
-        if is_queue_full {
-            self.metrics.record_loss(session.loss(LossReason::QueueFull, delivery.qos), 1);
-            return false;
-        }
-
+    /// Proposes a message for this session's inbox only. Its publisher waits for the commit, which bounds the proposals.
+    fn send_to_inbox(session: &ClientSession, link: &InboxLink, delivery: Delivery) {
         let Delivery { message, qos, retain, subscription_ids, group: shared, id, .. } = delivery;
         let direct = DirectMessage { message, qos, retain, subscription_ids, shared, id };
         drop(link.propose(Operation::Send(session.client_id.clone(), session.epoch(), direct)));
-        true
     }
 
     /// Queues a message once for each matching local session that `recipients` selects, and records slow subscribers in
@@ -366,7 +358,8 @@ impl LocalDelivery {
         if let Some(link) = &session.inbox
             && delivery.qos > QoS::AtMostOnce
         {
-            return self.send_to_inbox(session, link, delivery);
+            Self::send_to_inbox(session, link, delivery);
+            return true;
         }
 
         if !self.charge_delivery(delivery.qos) {
@@ -376,7 +369,7 @@ impl LocalDelivery {
         }
 
         let qos = delivery.qos;
-        let drops_oldest = self.session_limits.queue_policy() == QueuePolicy::DropOldest;
+        let drops_oldest = self.session_limits.queue_policy_of(&session.username) == QueuePolicy::DropOldest;
         if self.enqueue(session, delivery, drops_oldest, now, backpressure) {
             return true;
         }
@@ -387,12 +380,17 @@ impl LocalDelivery {
         } else if session.has_ended() {
             self.metrics.record_dropped(DropReason::QueueFull);
         } else {
-            self.count_overflow(session, 1, qos);
-            if qos > QoS::AtMostOnce && self.session_limits.queue_policy() == QueuePolicy::Reject {
-                backpressure.rejected_by.push(session.number);
-            }
+            self.refuse(session, qos, backpressure);
         }
         false
+    }
+
+    /// Counts a message that the session's full queue has not taken. Under the policy `reject`, its publisher is told.
+    fn refuse(&self, session: &ClientSession, qos: QoS, backpressure: &mut Backpressure) {
+        self.count_overflow(session, 1, qos);
+        if qos > QoS::AtMostOnce && self.session_limits.queue_policy_of(&session.username) == QueuePolicy::Reject {
+            backpressure.rejected_by.push(session.number);
+        }
     }
 
     /// Returns true if the session's user may not read the message. An operator's live subscription has no identity,
@@ -408,8 +406,8 @@ impl LocalDelivery {
             return;
         }
         self.metrics.record_loss(session.loss(LossReason::QueueFull, qos), dropped);
-        if qos > QoS::AtMostOnce && self.session_limits.queue_policy() != QueuePolicy::Reject {
-            self.close_if_dropped_by_pause(session);
+        if qos > QoS::AtMostOnce {
+            self.close_at_gap(session);
         }
 
         if session.record_overflow(dropped) {
@@ -424,10 +422,15 @@ impl LocalDelivery {
         }
     }
 
-    /// Closes a connection whose queue has overflowed only because this node was paused. Its client would have kept up,
-    /// so it must not miss a message unknowingly. The close tells it that its session has ended.
-    fn close_if_dropped_by_pause(&self, session: &ClientSession) {
-        if Mutant::PauseDropsUnnoticed.is_on() || !session.is_congested_by_pause(&*self.lease) {
+    /// Closes the connection of a clean session that misses a QoS 1 or 2 message, so that its client knows of the gap. A
+    /// policy that drops prevents this, unless the queue has overflowed only because this node was paused.
+    pub(crate) fn close_at_gap(&self, session: &ClientSession) {
+        let must_close = match self.session_limits.queue_policy_of(&session.username) {
+            QueuePolicy::Wait => true,
+            QueuePolicy::Reject => false,
+            QueuePolicy::DropNewest | QueuePolicy::DropOldest => session.is_congested_by_pause(&*self.lease),
+        };
+        if !must_close || Mutant::PauseDropsUnnoticed.is_on() {
             return;
         }
 
@@ -544,7 +547,15 @@ impl LocalDelivery {
 
         let Some(group) = group else { return false };
         let members_tried = 1;
-        self.enqueue_for_member(&message, (&group, client_hash), members_tried, now, backpressure)
+        let is_queued = self.enqueue_for_member(&message, (&group, client_hash), members_tried, now, backpressure);
+
+        // A member on another node may still take the message, but this node does not learn that.
+        if !is_queued && message.qos > QoS::AtMostOnce && !self.session_limits.queue_policy_of(&member.username).drops()
+        {
+            self.close_at_gap(member);
+        }
+
+        is_queued
     }
 
     /// Queues a message for a local member of a shared subscription, after `tried` failed attempts. The message was

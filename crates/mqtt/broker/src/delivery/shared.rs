@@ -21,9 +21,9 @@ use crate::{
 use parking_lot::Mutex;
 use rollcall_contracts::{FanOut, LeaseGate, Loss, LossReason, NodeDelivery, PeerPublisher, UnservedGroup};
 use rollcall_inbox::MemberChoice;
-use rollcall_session::Delivery;
+use rollcall_session::{Delivery, PublishOutcome};
 use rollcall_types::{Destination, Message, QoS, QueuePolicy};
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::mpsc, task::JoinSet};
 
 /// Maximum nodes tried for one message. Inbox groups do not count toward this limit.
@@ -34,6 +34,7 @@ const ORPHANS_MAX: usize = 65_536;
 /// Maximum number of concurrent dispatches of shared subscription messages that have no waiting publisher, such as
 /// wills.
 const ORPHAN_CONCURRENCY: usize = 64;
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The client hash of a message whose publisher is unknown.
 const UNKNOWN_CLIENT_HASH: u64 = 0;
@@ -82,8 +83,17 @@ impl SharedDispatcher {
     /// policy for full queues applies.
     pub(crate) async fn redispatch(&self, message: &Arc<Message>, unserved: UnservedGroup) {
         let filter = unserved.group.clone();
-        if !self.try_other_destinations(message, unserved).await {
-            self.send_to_full_inbox(message, &filter).await;
+        if self.try_other_destinations(message, unserved).await {
+            return;
+        }
+
+        // No publisher repeats this message. Each attempt waits for its inbox group, or fails without a lease.
+        while self.send_to_full_inbox(message, &filter).await.is_err() {
+            if self.lease.current().is_none() {
+                return self.metrics.record_loss(Loss::of_share(LossReason::NoMember, &filter).guaranteed_if(false), 1);
+            }
+
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -103,13 +113,12 @@ impl SharedDispatcher {
             return Err(REJECTED_LATE);
         }
 
-        self.send_to_full_inbox(message, &filter).await;
-        Ok(())
+        self.send_to_full_inbox(message, &filter).await
     }
 
     /// Handles a message that no member accepted. Sends it to a member's inbox although that is full, so that the queue
-    /// policy applies and the drop is attributed to a session. Records a loss if no inbox group takes the message.
-    async fn send_to_full_inbox(&self, message: &Arc<Message>, filter: &Arc<str>) {
+    /// policy applies and the drop is attributed to a session. Fails if an inbox group does not respond.
+    async fn send_to_full_inbox(&self, message: &Arc<Message>, filter: &Arc<str>) -> DeliveryResult {
         // Marking all nodes as already tried leaves only inbox groups to choose from.
         let mut retry_state = UnservedGroup {
             group: filter.clone(),
@@ -117,30 +126,24 @@ impl SharedDispatcher {
             client_hash: UNKNOWN_CLIENT_HASH,
         };
 
-        // If the loop runs out of inbox groups, no persistent member is left, and the subscription counts as ended.
-        let mut loss_reason = LossReason::ShareEnded;
         let has_persistent_member = self.has_persistent_member(filter);
 
         while let Some(Destination::Inboxes(inbox_group)) = self.peers.choose_next_destination(&retry_state) {
             let response =
                 self.inboxes.offer_to_members(inbox_group, message, filter, MemberChoice::Overflow, NO_DEDUP_ID).await;
-            let Some(is_accepted) = response else {
-                // The inbox group did not respond.
-                loss_reason = LossReason::NoMember;
-                break;
-            };
-            if is_accepted {
-                return;
+            if response.ok_or(PublishOutcome::Failed)? {
+                return Ok(());
             }
 
             // The subscription's last member in this inbox group has just left, so try the next inbox group.
             retry_state.tried.insert(Destination::Inboxes(inbox_group));
         }
 
-        // The message is lost. If this node has lost its lease, the publisher gets no acknowledgement, so the loss
-        // breaks no delivery guarantee.
+        // No persistent member is left. If this node has lost its lease, the publisher gets no acknowledgement, so the
+        // loss breaks no delivery guarantee.
         let is_guaranteed = has_persistent_member && self.lease.current().is_some();
-        self.metrics.record_loss(Loss::of_share(loss_reason, filter).guaranteed_if(is_guaranteed), 1);
+        self.metrics.record_loss(Loss::of_share(LossReason::ShareEnded, filter).guaranteed_if(is_guaranteed), 1);
+        Ok(())
     }
 
     fn has_persistent_member(&self, filter: &str) -> bool {

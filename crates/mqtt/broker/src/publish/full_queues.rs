@@ -1,4 +1,7 @@
-//! Implements the queue policy `reject`: checks before delivery that a message fits into its subscribers' queues.
+//! Checks before delivery that a message fits into its subscribers' queues.
+//!
+//! The policy `reject` checks every message. Otherwise only the topics of persistent queues that are over half full are
+//! checked, and such a queue still takes the messages that were in flight.
 
 use crate::{
     conditions::{ConditionEvaluator, if_complete},
@@ -11,7 +14,7 @@ use crate::{
 use futures_util::future::join_all;
 use rollcall_contracts::{InboxLog, MessageFields, NodeDelivery, PeerPublisher};
 use rollcall_inbox::{FillLevel, FillQuery, FillTarget, InboxQueryResponse, Query, counted_bytes};
-use rollcall_types::{ClientId, Destination, InboxGroup, Message, QoS};
+use rollcall_types::{ClientId, Destination, InboxGroup, Message, QoS, QueuePolicy};
 use std::sync::Arc;
 
 /// Checks whether a message fits into the queues of all its subscribers.
@@ -34,12 +37,18 @@ impl QueueCheck {
         })
     }
 
-    /// Returns whether a subscriber's queue is full, checking all inboxes and this node's clean sessions. Returns
-    /// `None` if an inbox group does not respond.
-    pub(super) async fn is_any_full(&self, publisher: &ClientId, message: &Arc<Message>) -> Option<bool> {
-        let bytes = counted_bytes(message);
+    #[inline]
+    pub(super) fn is_needed(&self, message: &Message) -> bool {
+        message.qos > QoS::AtMostOnce && (self.rejects() || self.peers.leads_to_filling_queue(&message.topic))
+    }
 
-        // Check this node's clean sessions. `if_complete` yields `None` while an expensive `$where` condition is still
+    #[inline]
+    fn rejects(&self) -> bool {
+        self.session_limits.queue_policy() == QueuePolicy::Reject
+    }
+
+    async fn is_any_clean_session_full(&self, publisher: &ClientId, message: &Arc<Message>, bytes: u32) -> bool {
+        // `if_complete` yields `None` while an expensive `$where` condition is still
         // unevaluated. The evaluator then evaluates it and calls the closure again.
         let find_sessions = |fields: &MessageFields<'_>| {
             // `plain` selects the non-shared subscriptions. No publisher session is passed, so No Local is ignored.
@@ -47,11 +56,20 @@ impl QueueCheck {
         };
         let mut clean_sessions = self.evaluator.run(message, Some(publisher), find_sessions).await.sessions;
         clean_sessions.retain(|matched| matched.qos > QoS::AtMostOnce && !matched.session.has_inbox());
-        let is_any_clean_session_full = clean_sessions.iter().any(|matched| {
+        clean_sessions
+            .retain(|matched| self.session_limits.queue_policy_of(&matched.session.username) == QueuePolicy::Reject);
+
+        clean_sessions.iter().any(|matched| {
             let queue_limit = self.session_limits.memory_queue(&matched.session.username).max();
             matched.session.is_full(bytes as usize, queue_limit)
-        });
-        if is_any_clean_session_full {
+        })
+    }
+
+    /// Returns whether a subscriber's queue is full, or `None` if an inbox group does not respond. This node's clean
+    /// sessions count only under the policy `reject`.
+    pub(super) async fn is_any_full(&self, publisher: &ClientId, message: &Arc<Message>) -> Option<bool> {
+        let bytes = counted_bytes(message);
+        if self.rejects() && self.is_any_clean_session_full(publisher, message, bytes).await {
             return Some(true);
         }
 
@@ -93,7 +111,7 @@ impl QueueCheck {
         // Run the checks concurrently. A check returns `None` if one of its groups does not respond.
         let all_are_full = async |queues: Vec<(InboxGroup, FillTarget)>| {
             for (group, target) in queues {
-                if !is_full(log.as_ref(), group, FillQuery { target, bytes }).await? {
+                if !is_full(log.as_ref(), group, FillQuery { target, bytes }, self.rejects()).await? {
                     return Some(false);
                 }
             }
@@ -118,11 +136,13 @@ impl QueueCheck {
 }
 
 /// Returns whether the queried queue is full, or `None` if the group does not respond. The local replica may be stale,
-/// so it is trusted only if it reports that the queues are far from their limits.
-async fn is_full(log: &dyn InboxLog, group: InboxGroup, query: FillQuery) -> Option<bool> {
+/// so it is trusted if it reports that the queues are far from their limits, or full for a publisher that tries again.
+async fn is_full(log: &dyn InboxLog, group: InboxGroup, query: FillQuery, is_final: bool) -> Option<bool> {
     let query = Query::Fill(Box::new(query));
-    if log.query_local(group, &query) == Some(InboxQueryResponse::Fill(FillLevel::Low)) {
-        return Some(false);
+    match log.query_local(group, &query) {
+        Some(InboxQueryResponse::Fill(FillLevel::Low)) => return Some(false),
+        Some(InboxQueryResponse::Fill(FillLevel::Full)) if !is_final => return Some(true),
+        _ => {}
     }
 
     let (_, response) = log.query(group, query).await.ok()?;

@@ -2,7 +2,7 @@
 //!
 //! 1. Authorize the message and charge it to the quota. The reply to a pending call goes only to its caller.
 //! 2. Enrich it by the enhancement rules, and evaluate the rules that feed sinks.
-//! 3. Under the queue policy `reject`, check that it fits into all queues.
+//! 3. If one of its queues may be full, check that it fits into all of them.
 //! 4. Wait until this node knows the routes of the inbox groups.
 //! 5. Retain the message (`retain.rs`), and send a point-to-point message to its client.
 //! 6. Route it to the spools, the inbox groups, this node's sessions and the other nodes. If a pattern route matches,
@@ -252,8 +252,8 @@ impl Publisher {
     fn authorize(&self, from: &Connection, message: &Message) -> Result<(), PublishOutcome> {
         self.metrics.record_received(message);
         if !self.permissions.may_publish(from, message) {
-            // MQTT 3 cannot reject a publish, so its client gets an acknowledgement for a message that is dropped.
-            let breaks_guarantee = from.protocol != Protocol::V5 && self.is_guaranteed(&from.client_id, message);
+            let is_acknowledged = from.protocol != Protocol::V5 && self.config.acknowledges_denied_publishes;
+            let breaks_guarantee = is_acknowledged && self.is_guaranteed(&from.client_id, message);
             self.metrics.record_loss(
                 Loss::of_client(LossReason::PublishDenied, &from.client_id).guaranteed_if(breaks_guarantee),
                 1,
@@ -326,15 +326,14 @@ impl Publisher {
         }
     }
 
-    /// Step 3: Under the policy `reject`, checks that the message fits, so that a rejected message reaches no
-    /// subscriber.
+    /// Step 3: Checks that the message fits, so that one that must wait or is rejected reaches no subscriber.
     fn check_queues<O: Origin>(
         self: &Arc<Self>,
         from: &O,
         message: &Arc<Message>,
         acknowledged: bool,
     ) -> PublishProgress {
-        if self.session_limits.queue_policy() != QueuePolicy::Reject || message.qos == QoS::AtMostOnce {
+        if !self.queue_check.is_needed(message) {
             return self.dispatch(from, message, acknowledged);
         }
 
@@ -509,7 +508,7 @@ impl Publisher {
 
     /// Decides what happens to a message that could not be retained. Returns `Ok` if it is routed anyway.
     ///
-    /// That is so only if the store's limit is reached and the publisher cannot be told, as at QoS 0 or with MQTT 3. A
+    /// That is so only if the store's limit is reached and the publisher cannot be told, as at QoS 0 or for a will. A
     /// rejection would then lose the message silently.
     fn check_retain_failure<O: Origin>(
         &self,

@@ -7,7 +7,7 @@ use rollcall_export::PlannedExports;
 use rollcall_inbox::{Recipients, RecordSequence};
 use rollcall_routing::hash_of_client;
 use rollcall_session::Receipt;
-use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation, Message, MessageId, Protocol, QoS, RetainedVersion};
+use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation, Message, MessageId, QoS, RetainedVersion};
 use std::{net::IpAddr, num::NonZeroU16, sync::Arc};
 
 /// The publisher of a message, with or without an MQTT connection.
@@ -30,9 +30,9 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
         self.will_id().is_some()
     }
 
-    /// Returns true if the publisher can be sent an error for a message with this QoS.
+    /// Returns true if the publisher can be sent an error, or be disconnected, for a message with this QoS.
     fn sees_rejection(&self, qos: QoS) -> bool {
-        !self.is_will() && self.connection().is_none_or(|one| one.protocol == Protocol::V5 && qos > QoS::AtMostOnce)
+        !self.is_will() && self.connection().is_none_or(|_| qos > QoS::AtMostOnce)
     }
 
     fn will(&self) -> Option<TakeoverWill> {

@@ -1,6 +1,6 @@
 //! Delivers a message on `{first}/p2p/{client id}` to that client, without a subscription. The sender looks up the
-//! client's node in the presence store and sends the message directly there. Subscribers of the topic receive it as
-//! usual.
+//! client's node in the presence store and sends the message directly there. If no connection takes it, it goes to
+//! the client's persistent session. Subscribers of the topic receive it as usual.
 
 use crate::{
     client_session::backpressure::Backpressure,
@@ -9,12 +9,13 @@ use crate::{
         LocalDelivery,
         republished::{Receiver, is_republished_id},
     },
+    inboxes::Inboxes,
     metrics::{DropReason, Metrics},
     pause_timeout::remaining_after_pause,
     resources::Resources,
 };
 use rollcall_contracts::{CallError, LeaseGate, OwnerLinks, PresenceStore, WillGuard};
-use rollcall_inbox::is_will_id;
+use rollcall_inbox::{DirectMessage, Operation, Outcome, is_will_id};
 use rollcall_session::{Delivery, PublishOutcome};
 use rollcall_types::{ClientId, Epoch, Message, QoS};
 use std::{sync::Arc, time::Duration};
@@ -35,10 +36,11 @@ pub struct PointToPoint {
     owners: Option<Arc<dyn OwnerLinks>>,
     registry: Arc<Registry>,
     delivery: Arc<LocalDelivery>,
+    inboxes: Arc<Inboxes>,
 }
 
 impl PointToPoint {
-    pub(crate) fn new(resources: &Resources, delivery: &Arc<LocalDelivery>) -> Arc<Self> {
+    pub(crate) fn new(resources: &Resources, delivery: &Arc<LocalDelivery>, inboxes: &Arc<Inboxes>) -> Arc<Self> {
         Arc::new(PointToPoint {
             metrics: resources.metrics.clone(),
             store: resources.store.clone(),
@@ -46,10 +48,11 @@ impl PointToPoint {
             owners: resources.owners.clone(),
             registry: resources.registry.clone(),
             delivery: delivery.clone(),
+            inboxes: inboxes.clone(),
         })
     }
 
-    /// Sends the message to the client's connection. A client that is offline or disconnecting receives nothing. A
+    /// Sends the message to the client's connection or persistent session. A
     /// congested client on this node is recorded in `backpressure`.
     pub(super) async fn send_to_client(
         &self,
@@ -91,8 +94,8 @@ impl PointToPoint {
         outcome
     }
 
-    /// Looks up the client's connection and makes one attempt to deliver the message to it. `will_guard` is set if the
-    /// message could overtake the will of its publisher's previous connection.
+    /// Makes one attempt to deliver the message. `will_guard` is set if the message could overtake the will of its
+    /// publisher's previous connection.
     async fn try_send(
         &self,
         client: &str,
@@ -102,6 +105,49 @@ impl PointToPoint {
         backpressure: &mut Backpressure,
     ) -> PublishOutcome {
         let Ok(client_id) = ClientId::new(client) else { return PublishOutcome::NoReceiver };
+
+        match self.send_to_connection(client_id.clone(), message, dedup_id, will_guard, backpressure).await {
+            PublishOutcome::NoReceiver if message.qos > QoS::AtMostOnce => {
+                self.send_to_inbox(client_id, message, dedup_id).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn send_to_inbox(
+        &self,
+        client_id: ClientId,
+        message: &Arc<Message>,
+        dedup_id: Option<u64>,
+    ) -> PublishOutcome {
+        let Some(log) = self.inboxes.log() else { return PublishOutcome::NoReceiver };
+        let Some(incarnation) = self.lease.current() else { return UNREACHABLE };
+
+        let direct = DirectMessage {
+            message: message.clone(),
+            qos: message.qos,
+            retain: false,
+            subscription_ids: Vec::new(),
+            shared: None,
+            id: dedup_id.unwrap_or(0),
+        };
+
+        // Epoch 0 selects whichever session the client has.
+        match log.propose(log.group_of(&client_id), incarnation, Operation::Send(client_id, Epoch(0), direct)).await {
+            Ok(Outcome::Queued(_)) => PublishOutcome::Accepted { matched: true },
+            Ok(_) => PublishOutcome::NoReceiver,
+            Err(_) => PublishOutcome::Failed,
+        }
+    }
+
+    async fn send_to_connection(
+        &self,
+        client_id: ClientId,
+        message: &Arc<Message>,
+        dedup_id: Option<u64>,
+        will_guard: Option<Arc<dyn WillGuard>>,
+        backpressure: &mut Backpressure,
+    ) -> PublishOutcome {
         let Ok(status) = self.store.status(client_id.clone()).await else { return UNREACHABLE };
         if !status.online {
             return PublishOutcome::NoReceiver;

@@ -21,7 +21,7 @@ use rollcall_contracts::{Account, Role};
 use rollcall_export::{FullSink, Hop, IfFull, PlannedExports};
 use rollcall_inbox::{Operation, Outcome, Publish, RecordSequence, Republish, RepublishAction, counted_bytes};
 use rollcall_session::PublishOutcome;
-use rollcall_types::{ClientId, InboxGroup, QoS, QueuePolicy, Record};
+use rollcall_types::{ClientId, InboxGroup, QoS, Record};
 use std::sync::Arc;
 
 const ACCEPTED: PublishOutcome = PublishOutcome::Accepted { matched: true };
@@ -100,11 +100,6 @@ impl Republisher {
         Some(Republisher { publisher: publisher.clone(), origin, sink: sink.clone(), skips_rules })
     }
 
-    /// Returns true if a full queue rejects messages instead of dropping them.
-    fn queues_reject(&self) -> bool {
-        self.publisher.session_limits.queue_policy() == QueuePolicy::Reject
-    }
-
     /// Applies the enhancement and export rules as if the record's original publisher had sent the message, and starts
     /// to store a retained message. Pass the result to `dispatch`.
     pub async fn admit(
@@ -142,8 +137,8 @@ impl Republisher {
         let message = record.message.clone();
         let from = self.origin.client_id.clone();
 
-        // Under the policy `reject`, check the queues first, so that a rejected message is not retained.
-        let may_reject = is_routed && self.queues_reject() && message.qos > QoS::AtMostOnce;
+        // Check the queues first, so that a rejected message is not retained.
+        let may_reject = is_routed && publisher.queue_check.is_needed(&message);
         if may_reject && publisher.queue_check.is_any_full(&from, &message).await.ok_or(UNAVAILABLE)? {
             return Err(PublishOutcome::QueueFull { may_have_happened: false }.into());
         }

@@ -32,9 +32,7 @@ use futures_util::{
     FutureExt as _,
     future::{BoxFuture, OptionFuture},
 };
-use rollcall_contracts::{
-    CapacityWait, FanOut, Loss, LossReason, MessageFields, PeerAcks, PendingAcks, mutants::Mutant,
-};
+use rollcall_contracts::{CapacityWait, FanOut, MessageFields, PeerAcks, PendingAcks, mutants::Mutant};
 use rollcall_inbox::{Recipients, is_will_id};
 use rollcall_routing::{PatternMatch, Strategy};
 use rollcall_session::PublishOutcome;
@@ -399,15 +397,6 @@ impl Publisher {
     ) -> PublishProgress {
         let message = fields.message();
         let publisher_session = from.connection().map(|connection| &*connection.session);
-
-        // Planning has evaluated the conditions of inboxes and shared subscriptions. If that exceeded the evaluation
-        // limits, a persistent session may have missed the message, so count a loss.
-        if fields.exceeds_limits()
-            && message.qos > QoS::AtMostOnce
-            && self.has_inbox_route(from.client_id(), &message.topic)
-        {
-            self.metrics.record_loss(Loss::of_client(LossReason::EvaluationFailed, from.client_id()), 1);
-        }
 
         // Deliver to this node's sessions.
         let mut local_backpressure = Backpressure::default();

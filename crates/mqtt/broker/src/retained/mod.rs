@@ -291,6 +291,9 @@ impl Retained {
     fn record_held_back_drops(&self, connection: &Connection, dropped: usize) {
         if dropped > 0 {
             self.metrics.record_loss(connection.session.loss_from_memory(LossReason::QueueFull), dropped);
+            if !connection.session.has_inbox() {
+                self.delivery.close_at_gap(&connection.session);
+            }
         }
     }
 

@@ -1,7 +1,8 @@
 //! Keeps reading from a client whose requests must wait, so that backpressure never hides a disconnect.
 //!
 //! Pings and acknowledgements are handled at once, and all other packets wait in a bounded backlog. If that is full,
-//! the transport is asked whether the client is gone, and a connection that makes no progress is closed.
+//! the transport is asked whether the client is gone, and a connection that makes no progress is closed, unless it
+//! waits for a full queue.
 //!
 //! A client has *left* once the node has seen its DISCONNECT or the close of its socket. Its backlog is then *drained*,
 //! that is, processed for a limited time. After that, the rest is *discarded* and only searched for a DISCONNECT.
@@ -14,7 +15,7 @@ use crate::{
     },
     transport::{Backlog as _, Received, ScanMode, Scanned, Transport},
 };
-use rollcall_session::{CloseReason, Event};
+use rollcall_session::{CloseReason, Event, Outgoing};
 use rollcall_types::BootTime;
 use std::task::{Context, Poll};
 
@@ -27,6 +28,9 @@ const CHECK_INTERVAL_MS: u64 = 250;
 /// hidden behind the unread data. It outlasts an election and the default lease of a failed node. A longer keep-alive
 /// extends it.
 const STALL_TIMEOUT_MS: u64 = 10_000;
+/// A client that waits for a full queue is sent PINGRESP this often while its backlog is full. That answers the pings
+/// that cannot be read, and makes its socket report a close.
+const PROBE_INTERVAL_MS: u64 = 1_000;
 /// The packets of a client that has left are processed for this long in total.
 const DRAIN_TIMEOUT_MS: u64 = 5_000;
 /// How long one packet of a client that has left may wait.
@@ -279,7 +283,24 @@ impl<T: Transport> Engine<T> {
             return Poll::Ready(Wakeup::PendingStep(StepResult::WaitCancelled));
         }
 
+        if let Some(wakeup) = self.probe_waiting_client(now) {
+            return Poll::Ready(wakeup);
+        }
+
         self.apply_read_ahead_deadlines(is_closed, is_takeover_overdue, now, cx)
+    }
+
+    /// Keeps a connection open whose backlog is full because it waits for a full queue, which can take hours.
+    fn probe_waiting_client(&mut self, now: BootTime) -> Option<Wakeup> {
+        let may_probe = self.is_waiting_for_queue() && !self.has_too_many_unsent_responses();
+        let ahead = self.read_ahead.as_deref_mut().filter(|ahead| may_probe && ahead.is_blocked())?;
+        if ahead.deadlines.left_at.is_some() || now.since(ahead.deadlines.progress_at) < PROBE_INTERVAL_MS {
+            return None;
+        }
+
+        ahead.record_progress(now);
+        self.session.record_activity(now);
+        Some(self.send_now(&Outgoing::PingResp).map_or(Wakeup::PollAgain, Wakeup::Event))
     }
 
     /// Called when reading ahead has found no packet to handle at once. Keeps waiting, discards the backlog or ends the

@@ -17,7 +17,7 @@ use rollcall_contracts::mutants::Mutant;
 use rollcall_session::{
     CloseReason, Event, PublishOutcome, ReasonCode, Receipt, RequestedSubscription, UnsubscribeResult, UserProperties,
 };
-use rollcall_types::Message;
+use rollcall_types::{Message, QueuePolicy};
 use std::{
     future::Future,
     num::{NonZeroU16, NonZeroU32},
@@ -30,13 +30,13 @@ use tokio::time::sleep;
 /// The delay before the node retries an MQTT 3 client's publish that could not be committed. MQTT 3 has no way to
 /// report the failure to the client.
 const UNAVAILABLE_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The delay before the node retries an MQTT 3 client's publish that was rejected because a queue was full.
+/// The delay before the node retries a publish for a full queue.
 const QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The client is disconnected after this many retries of a publish that a full queue rejects.
+/// After this many retries, the policy `reject` disconnects an MQTT 3 client. Otherwise the retries become rarer.
 const QUEUE_FULL_RETRIES_MAX: u8 = 50;
 
-/// A request of an MQTT 3 client that waits for a retry because of a rate limit, a full queue or a missing quorum.
-/// The client's later requests wait until then.
+/// A request that waits for a retry: because of a full queue or, with MQTT 3, a rate limit or a missing quorum. The
+/// client's later requests wait until then.
 pub(crate) struct Throttled {
     request: ThrottledRequest,
     pub(crate) retry_delay: RetryDelay,
@@ -114,9 +114,10 @@ impl<T: Transport> Engine<T> {
             progress => progress,
         };
 
-        // MQTT 3 cannot report a temporary failure, so the connection is paused and the node retries the publish.
+        // MQTT 3 cannot report a temporary failure, so the connection is paused and the node retries the publish. A full
+        // queue does that to all clients.
         if let Some(receipt) = receipt
-            && self.session.is_throttled_by_pausing()
+            && (self.session.is_throttled_by_pausing() || self.must_wait_for_queue(&progress))
             && let Some(retry_delay) = self.retry_delay_for(&progress, receipt)
         {
             self.throttled =
@@ -141,6 +142,17 @@ impl<T: Transport> Engine<T> {
         Some(Event::Published { receipt, outcome })
     }
 
+    #[inline]
+    fn must_wait_for_queue(&self, progress: &PublishProgress) -> bool {
+        matches!(progress, PublishProgress::Complete(PublishOutcome::QueueFull { may_have_happened: false }))
+            && self.broker.session_limits.queue_policy() != QueuePolicy::Reject
+    }
+
+    /// Returns true from the first retry of a publish for a full queue until the client's next publish.
+    pub(super) fn is_waiting_for_queue(&self) -> bool {
+        self.queue_full_retries > 0 && (self.throttled.is_some() || self.pending_step.is_some())
+    }
+
     /// Returns the delay before a failed publish is retried, or `None` if it is not retried. A retry is safe only if
     /// the message reached no subscriber or duplicates are allowed.
     fn retry_delay_for(&mut self, progress: &PublishProgress, receipt: Receipt) -> Option<RetryDelay> {
@@ -155,6 +167,7 @@ impl<T: Transport> Engine<T> {
                 self.queue_full_retries += 1;
                 Some(Box::pin(sleep(QUEUE_FULL_RETRY_DELAY)))
             }
+            _ if self.must_wait_for_queue(progress) => Some(Box::pin(sleep(UNAVAILABLE_RETRY_DELAY))),
             PublishProgress::Complete(PublishOutcome::Unavailable { .. } | PublishOutcome::SpoolFull) => {
                 Some(Box::pin(sleep(UNAVAILABLE_RETRY_DELAY)))
             }

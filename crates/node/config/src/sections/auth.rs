@@ -31,6 +31,7 @@ pub struct AuthConfig {
     pub device_secret: DeviceSecretConfig,
     /// Whether a request that matches no policy is allowed or denied.
     pub policy_default_effect: PolicyEffect,
+    pub deny_action: DenyAction,
     /// Whether to grant every non-shared subscription, and check the permission for each message instead.
     pub filter_at_delivery: bool,
     /// Whether users with role `client` get a replicated verifier, so that their logins need no password hash.
@@ -64,6 +65,14 @@ pub struct AuthConfig {
     pub admin_password: Option<Secret>,
 }
 
+/// What a denied publish at QoS 1 or 2 does to an MQTT 3 client, which cannot be sent an error.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DenyAction {
+    Disconnect,
+    Ignore,
+}
+
 impl Default for AuthConfig {
     fn default() -> Self {
         AuthConfig {
@@ -78,6 +87,7 @@ impl Default for AuthConfig {
             x509: X509Config::default(),
             device_secret: DeviceSecretConfig::default(),
             policy_default_effect: PolicyEffect::Deny,
+            deny_action: DenyAction::Disconnect,
             filter_at_delivery: false,
             password_verifiers: true,
             isolate_clients: false,

@@ -26,7 +26,7 @@ impl LossWatch {
 
         if let Some((count, client_id)) = suspended {
             let text = format!(
-                "suspended subscriptions receive no messages ({count} now); correct the policy that \
+                "suspended subscriptions deliver no messages ({count} now); correct the policy that \
                  `rollcall clients show` names, or remove them"
             );
             active.insert(LossReason::SubscriptionSuspended, (text, LossSubject::Client(client_id)));

@@ -276,12 +276,13 @@ impl AlarmMonitor {
 
     async fn watch_queues(&self) {
         let mut losses = LossWatch::default();
+        let mut queues = queues::QueueWatch::default();
         let Member { broker, replication, .. } = &*self.member;
         loop {
             let limit_source = replication.groups().config().limit_source.as_ref();
             let smallest = limit_source.map(|source| source.smallest_node()).unwrap_or_default();
 
-            let mut alarms = queues::check(&**replication.inboxes(), smallest).await;
+            let mut alarms = queues.check(&**replication.inboxes()).await;
             alarms.extend(losses.sample(&broker.losses, broker.admin.suspensions(), Instant::now()));
             alarms.extend(retained::alarms(&replication.retained().fill_of_led_partitions(), smallest));
 

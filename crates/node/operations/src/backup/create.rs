@@ -10,7 +10,7 @@ use rollcall_contracts::{
     BackupError, Backups, ChunkStream, RestoreError, RestoreOptions, RestoreSummary, StatusError, StreamTruncated,
 };
 use rollcall_raft::{Replication, SessionBackupReader};
-use rollcall_types::{BackupId, GroupId, InboxGroup, LogIndex};
+use rollcall_types::{BackupId, GroupId, InboxGroup, LogIndex, formats};
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -26,14 +26,15 @@ const GROUP_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Implements [`Backups`] on the Raft groups.
 pub struct ReplicatedBackups {
     node_name: String,
+    filters_at_delivery: bool,
     replication: Arc<Replication>,
     /// Allows one backup or restore at a time, because each holds a group's whole state in memory.
     permits: Arc<Semaphore>,
 }
 
 impl ReplicatedBackups {
-    pub fn new(replication: Arc<Replication>, node_name: String) -> Self {
-        ReplicatedBackups { node_name, replication, permits: Arc::new(Semaphore::new(1)) }
+    pub fn new(replication: Arc<Replication>, node_name: String, filters_at_delivery: bool) -> Self {
+        ReplicatedBackups { node_name, filters_at_delivery, replication, permits: Arc::new(Semaphore::new(1)) }
     }
 }
 
@@ -63,6 +64,8 @@ impl Backups for ReplicatedBackups {
                 cluster_name: facts.name.clone(),
                 program: env!("CARGO_PKG_VERSION").to_owned(),
                 has_sessions: !remaining_inbox_groups.is_empty(),
+                filters_at_delivery: self.filters_at_delivery
+                    && replication.groups().can_write_format(formats::SPOOL_BACKUPS),
             }
         };
 
@@ -93,7 +96,8 @@ impl Backups for ReplicatedBackups {
         let _room = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| RestoreError::Busy)?;
         let by =
             rollcall_cluster::Actor { name: by.to_owned(), source: source.to_owned(), node: self.node_name.clone() };
-        let restored = RestoreJob::new(Arc::clone(replication), by).restore(file, options).await;
+        let restored =
+            RestoreJob::new(Arc::clone(replication), by, self.filters_at_delivery).restore(file, options).await;
         match &restored {
             Ok(RestoreSummary { backup, cluster, clients, sessions, queued_messages, .. }) => {
                 tracing::info!(backup, cluster, clients, sessions, queued_messages, "backup restored");
@@ -136,7 +140,7 @@ impl BackupStream {
         if let Some(group) = self.remaining_groups.pop_front() {
             self.enqueue_group_state(group, retry_until_timeout(|| replication.state_reads().read_state(group)).await?);
         } else if let (Some(sessions), Some(writer)) = (&mut self.sessions, &mut self.writer)
-            && let Some(part) = sessions.next_part(GROUP_READ_TIMEOUT).await?
+            && let Some(part) = sessions.next_part(&**replication.inboxes(), GROUP_READ_TIMEOUT).await?
         {
             self.ready_chunks.push_back(Bytes::from(writer.sessions(sessions.group(), &part)));
         } else if let Some(group) = self.remaining_inbox_groups.pop_front() {

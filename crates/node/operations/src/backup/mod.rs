@@ -7,5 +7,6 @@ pub mod from_data;
 mod in_transit;
 mod integrations;
 pub(crate) mod restore;
+mod spools;
 mod upload;
 mod warnings;

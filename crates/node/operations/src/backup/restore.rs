@@ -13,6 +13,7 @@
 
 use crate::backup::{
     end_times, integrations,
+    spools::SpoolRestore,
     upload::{PartStream, decode_blocking, repartition_error},
     warnings,
 };
@@ -31,7 +32,7 @@ use rollcall_inbox::{InboxMaintenance, Outcome, RestoredSession, ResyncAction, R
 use rollcall_integration::source_client_id;
 use rollcall_raft::{
     Repartition, Replication, RestoreClocks, RestoreOutcome, RestorePart, RestoreProposal, account_steps,
-    backed_up_replicas, decode_sessions_part, decode_source_state, partition_parts,
+    backed_up_replicas, decode_sessions_part, decode_source_state, decode_spool_part, partition_parts,
 };
 use rollcall_types::{BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, PartitionId, formats};
 use std::{sync::Arc, time::Duration};
@@ -54,6 +55,7 @@ const IDENTITIES_PER_BATCH: usize = 1000;
 pub(crate) struct RestoreJob {
     replication: Arc<Replication>,
     actor: Actor,
+    filters_at_delivery: bool,
 }
 
 /// The state of a restore after all nodes have stopped serving.
@@ -72,8 +74,8 @@ struct ActiveRestore {
 
 impl RestoreJob {
     /// Creates a restore that the audit log attributes to `actor`.
-    pub(crate) fn new(replication: Arc<Replication>, actor: Actor) -> Self {
-        RestoreJob { replication, actor }
+    pub(crate) fn new(replication: Arc<Replication>, actor: Actor, filters_at_delivery: bool) -> Self {
+        RestoreJob { replication, actor, filters_at_delivery }
     }
 
     pub(crate) async fn restore(
@@ -83,6 +85,9 @@ impl RestoreJob {
     ) -> Result<RestoreSummary, RestoreError> {
         let mut parts = PartStream::new(file);
         let Some(BackupPart::Header(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
+        if head.filters_at_delivery && !self.filters_at_delivery {
+            return Err(RestoreError::NeedsFilterAtDelivery);
+        }
 
         // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
         let Some(BackupPart::Group { state, .. }) = parts.next().await? else { return Err(RestoreError::Damaged) };
@@ -114,6 +119,7 @@ impl RestoreJob {
         let settings = end_times::age(&mut steps, head.taken_at, began_at);
         let mut expired = warnings::Expired { settings, ..Default::default() };
         let resyncs = ResyncKind::ALL.map(|kind| (kind, integrations::sinks_to_resync(&steps, kind)));
+        let mut spools = SpoolRestore::new(&steps, begun.partitions);
 
         // An interrupted attempt may have begun to disable them. This one then finishes that.
         let disables = options.disable_integrations || begun.next_access_part as usize > steps.len();
@@ -131,6 +137,15 @@ impl RestoreJob {
             match part {
                 BackupPart::Header(_) | BackupPart::End => {}
                 BackupPart::Sessions { group, part } => {
+                    if let Some(part) = decode_spool_part(&part).map_err(|_| RestoreError::Damaged)? {
+                        self.wait_for_format(formats::SPOOL_BACKUPS).await?;
+                        for (group, change) in spools.changes(part) {
+                            self.propose_to_inboxes(group, InboxMaintenance::Spool(Box::new(change))).await?;
+                        }
+
+                        continue;
+                    }
+
                     let sessions =
                         self.restore_sessions(group, part, repartition.as_mut(), &mut restored, &mut expired).await?;
                     let adopted = self.replication.restore().adopt_inboxes(head.id, &sessions, PART_TIMEOUT).await;
@@ -421,7 +436,7 @@ impl RestoreJob {
         Ok(sessions)
     }
 
-    /// Has every status or open alert exported again, because the backup lacks the sinks' spools. This includes the
+    /// Has every status or open alert exported again, because the targets may have received later events. This includes the
     /// clients that were offline in the backup, which may have connected afterwards.
     async fn request_resyncs(&self, kind: ResyncKind, sinks: &[Arc<str>], partitions: u16) -> Result<(), RestoreError> {
         for partition in (0..partitions).map(PartitionId) {

@@ -33,8 +33,8 @@ impl Expired {
 pub(super) fn about_alerts(steps: &[RestoreStep], taken_at_ms: u64) -> Option<String> {
     resources(steps).any(|(key, _)| key.kind == AlertRuleKind::PATH).then(|| {
         format!(
-            "alerts that the old cluster raised after the backup (timestamp {taken_at_ms}), or whose clear event was \
-             still waiting for a sink, will get no clear event. In the systems that received alerts, close those that \
+            "alerts that the old cluster raised after the backup (timestamp {taken_at_ms}) will get \
+             no clear event. In the systems that received alerts, close those that \
              `rollcall alerts` does not list; this cluster raises new ones for devices that are still affected"
         )
     })

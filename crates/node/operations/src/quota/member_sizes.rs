@@ -75,7 +75,7 @@ impl MemberSizes {
     pub fn default_inbox_bytes(&self) -> RangeInclusive<u64> {
         let Smallest { size, is_complete } = *self.smallest.lock();
         let highest = default_inbox_bytes(size);
-        let lowest = if is_complete { highest } else { INBOX_BYTES_DEFAULT_MIN };
+        let lowest = if is_complete { highest } else { highest.min(INBOX_BYTES_DEFAULT_MIN) };
 
         lowest..=highest
     }

@@ -10,5 +10,6 @@ pub(crate) mod restore;
 pub(crate) mod restore_client;
 pub(crate) mod session_parts;
 pub(crate) mod session_reads;
+pub(crate) mod spool_parts;
 pub(crate) mod state_reads;
 pub(crate) mod state_requests;

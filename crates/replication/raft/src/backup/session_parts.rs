@@ -7,7 +7,7 @@ use crate::{
 };
 use rollcall_inbox::{
     InboxQueryResponse, InboxReadRequest, InboxState, Item, LogPosition, Query, Reader, Restore, RestoredDelivery,
-    RestoredSession, SessionView, SourceState, SpoolId, mark_suspended,
+    RestoredSession, SessionView, SourceState, SpoolId, Subscription, mark_suspended,
 };
 use rollcall_types::{ClientId, Message, WallTime};
 use serde::Serialize;
@@ -86,6 +86,13 @@ impl SessionParts {
         mark_suspended(&mut subscriptions, &state.suspended_filters(&client_id));
         self.add_messages(state, Reader::Client(client_id.clone()), &client_id);
 
+        for filter in state.keeping_filters(&client_id) {
+            let keeping =
+                subscriptions.iter_mut().filter(|one| rollcall_types::Subscription::from(&**one).filter == **filter);
+            keeping.for_each(Subscription::mark_keeping);
+            self.add_messages(state, Reader::Kept(client_id.clone(), filter.clone()), &client_id);
+        }
+
         // A connected client is treated as if it had disconnected now.
         let expires_in_ms = session.expires_in_ms.unwrap_or(u64::from(expiry_s) * 1000);
         self.sessions.push_back(RestoredSession {
@@ -101,6 +108,7 @@ impl SessionParts {
     }
 
     fn add_messages(&mut self, state: &InboxState, reader: Reader, client_id: &ClientId) {
+        let kept_mark = matches!(reader, Reader::Kept(..)).then(|| Arc::from(RestoredDelivery::KEPT));
         let mut ask = InboxReadRequest { reader, from: 0, max_messages: PAGE_SIZE, max_bytes: u32::MAX };
         let mut more = true;
         while more && let Some(page) = state.read(&ask, state.time()) {
@@ -112,6 +120,7 @@ impl SessionParts {
                 // the message.
                 let Some(position) = message else { continue };
 
+                let shared = shared.or_else(|| kept_mark.clone());
                 let recipient =
                     RestoredDelivery { client_id: client_id.clone(), qos, retain, subscription_ids, shared };
                 let before = self.queued.back().filter(|before| before.recipient.client_id == *client_id);

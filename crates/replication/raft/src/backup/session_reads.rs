@@ -1,12 +1,13 @@
 //! Reads an inbox group for a backup, from any node. It first reads the group's state at a read point, then loads the
-//! messages that the state refers to, a few log entries at a time.
+//! messages that the state refers to, a few log entries at a time. The spools follow.
 
 use crate::{
     backup::{
         session_parts::{MessageLookup, SessionParts},
+        spool_parts::{SpoolParts, SpoolSource},
         state_reads::GroupStateReader,
     },
-    config::RETRY_DELAY,
+    config::{RESTORE_PART_BYTES, RETRY_DELAY},
     groups::{
         Groups,
         inbox_storage::{
@@ -15,13 +16,14 @@ use crate::{
             state::Inboxes,
         },
     },
+    inboxes::spool_reader::{SpoolPage, SpoolRead, read_spool},
     payload,
     replica::{ReplicatedState as _, machine::run_blocking},
 };
 use rollcall_contracts::{InboxLog, StatusError};
-use rollcall_inbox::{InboxMaintenance, LogPosition, Query};
+use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, LogPosition, Query, Spool, SpoolId};
 use rollcall_types::{GroupId, InboxGroup, LogIndex, formats};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// The maximum number of queued messages that are scanned to choose the log entries to load next.
@@ -35,6 +37,33 @@ pub struct SessionBackupReader {
     index: LogIndex,
     parts: SessionParts,
     excerpts: BTreeMap<LogIndex, Excerpt>,
+    spools: SpoolParts,
+}
+
+/// The spools of a running group.
+struct LiveSpools<'a> {
+    groups: &'a Groups,
+    log: &'a dyn InboxLog,
+    group: InboxGroup,
+    /// The log index at which the spools were last seen.
+    seen_at: &'a mut LogIndex,
+}
+
+impl SpoolSource for LiveSpools<'_> {
+    async fn spools(&mut self) -> Result<BTreeMap<SpoolId, Spool>, String> {
+        let Ok((index, InboxQueryResponse::Spools(spools))) = self.log.query(self.group, Query::Spools).await else {
+            return Err("no quorum responded in time".to_owned());
+        };
+
+        *self.seen_at = index;
+        Ok(spools.into_iter().collect())
+    }
+
+    async fn read(&mut self, number: u64, offsets: Range<u64>) -> Result<SpoolPage, String> {
+        let read =
+            SpoolRead { group: self.group, at_least: *self.seen_at, number, offsets, bytes_max: RESTORE_PART_BYTES };
+        read_spool(self.groups, &read).await.map_err(|error| error.to_string())
+    }
 }
 
 impl SessionBackupReader {
@@ -57,9 +86,17 @@ impl SessionBackupReader {
             .map_err(|_| StatusError::NoQuorum)?;
 
         let (index, state) = states.read_inbox_state(group, point).await?;
-        let parts = run_blocking(move || Some(SessionParts::from_state(&Inboxes::decode(&state).ok()?.state, at)));
-        let parts = parts.await.ok().flatten().ok_or(StatusError::NotReady)?;
-        Ok(SessionBackupReader { groups: Arc::clone(groups), group, index, parts, excerpts: BTreeMap::new() })
+        // A backup of a cluster that can still be rolled back must be readable by the previous release.
+        let has_spools = groups.can_write_format(formats::SPOOL_BACKUPS);
+        let parts = run_blocking(move || {
+            let state = Inboxes::decode(&state).ok()?.state;
+            let spools =
+                if has_spools { SpoolParts::new(state.spools().all()) } else { SpoolParts::new(&BTreeMap::new()) };
+            Some((SessionParts::from_state(&state, at), spools))
+        });
+
+        let (parts, spools) = parts.await.ok().flatten().ok_or(StatusError::NotReady)?;
+        Ok(SessionBackupReader { groups: Arc::clone(groups), group, index, parts, excerpts: BTreeMap::new(), spools })
     }
 
     #[must_use]
@@ -69,12 +106,12 @@ impl SessionBackupReader {
 
     /// Returns the next encoded part, or `None` after the last one. Fails if no replica provides the part's messages in
     /// time.
-    pub async fn next_part(&mut self, within: Duration) -> Result<Option<Vec<u8>>, StatusError> {
+    pub async fn next_part(&mut self, log: &dyn InboxLog, within: Duration) -> Result<Option<Vec<u8>>, StatusError> {
+        let until = Instant::now() + within;
         if self.parts.is_done() {
-            return Ok(None);
+            return self.next_spool_part(log, until).await;
         }
 
-        let until = Instant::now() + within;
         while self.parts.remaining_positions().next().is_some_and(|place| !self.excerpts.contains_key(&place.index)) {
             match self.next_excerpts().await {
                 Some(excerpts) => self.excerpts = excerpts,
@@ -89,6 +126,20 @@ impl SessionBackupReader {
         };
 
         self.parts.next_part(message_at).map(Some).map_err(|_| StatusError::NotReady)
+    }
+
+    async fn next_spool_part(&mut self, log: &dyn InboxLog, until: Instant) -> Result<Option<Vec<u8>>, StatusError> {
+        let mut source = LiveSpools { groups: &self.groups, log, group: self.group, seen_at: &mut self.index };
+        loop {
+            match self.spools.next_part(&mut source).await {
+                Ok(part) => return Ok(part),
+                Err(_) if Instant::now() < until => tokio::time::sleep(RETRY_DELAY).await,
+                Err(error) => {
+                    tracing::warn!(group = %self.group, error, "cannot read a spool for the backup");
+                    return Err(StatusError::NoQuorum);
+                }
+            }
+        }
     }
 
     /// Loads the next messages for the backup. It uses the same request with which a replica fetches messages after it

@@ -12,17 +12,12 @@ use crate::{
 use futures_util::future::{join_all, join4};
 use rollcall_cluster::Resources;
 use rollcall_contracts::WhenWoken;
-use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, USER_LIMITS_KIND};
-use rollcall_types::{InboxGroup, QueuePolicy};
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
-use tokio::{
-    sync::mpsc,
-    time::{Instant, sleep},
-};
+use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, SharedStorage, USER_LIMITS_KIND};
+use rollcall_types::{InboxGroup, QueuePolicy, formats};
+use std::{ops::RangeInclusive, sync::Arc};
+use tokio::{sync::mpsc, time::sleep};
 
-/// The minimum time between two "over half full" warnings for the same group.
-const HALF_FULL_WARNING_INTERVAL: Duration = Duration::from_secs(300);
-/// A default limit is not lowered below this multiple of a group's usage. Queues can be full from two fifths on.
+/// A default limit is not lowered below this multiple of a group's usage, so that no queue becomes full.
 const LIMIT_PER_USED_BYTE: u64 = 3;
 
 /// Runs the leader tasks whenever this replica is the leader. Returns when the replica is closed or fails.
@@ -75,7 +70,7 @@ async fn lead(
         entries,
         WhenWoken::new(relay::run(groups, group, hosted)),
         WhenWoken::new(run_maintenance(groups, hosted)),
-        WhenWoken::new(MetricsReporter { hosted, warned_at: None }.run()),
+        WhenWoken::new(MetricsReporter { hosted }.run()),
     )
     .await;
 }
@@ -111,6 +106,11 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
     let limits = wanted_limits(groups, hosted);
     let configured_limits = missing_configured_limits(groups, hosted);
     let pattern_routes = wants_pattern_routes(groups);
+    let has_format_11 = has_format_11(groups) || hosted.replica().read().state.state.shared_storage().is_some();
+    let user_policies = has_format_11.then(|| {
+        let resources = groups.cluster().replica.read().state.resources().clone();
+        (config.compile_user_limits)(resources).policies()
+    });
 
     let state = &hosted.replica().read().state.state;
     let mut steps = Vec::new();
@@ -125,8 +125,20 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
         if state.limits() != limits {
             steps.push(InboxMaintenance::SetLimits(limits));
         }
+
+        if has_format_11 {
+            let storage = wanted_storage(groups, state.shared_storage());
+            steps.extend((state.shared_storage() != Some(storage)).then_some(InboxMaintenance::SetStorage(storage)));
+        }
+
+        // The previous release does not know `Wait`. With `Reject`, its full queues at least keep more messages.
+        let policy = if policy == QueuePolicy::Wait && !has_format_11 { QueuePolicy::Reject } else { policy };
         if state.policy() != Some(policy) {
             steps.push(InboxMaintenance::SetPolicy(policy));
+        }
+
+        if let Some(policies) = user_policies.filter(|policies| policies != state.user_policies()) {
+            steps.push(InboxMaintenance::SetUserPolicies(Arc::new(policies)));
         }
     }
 
@@ -139,6 +151,20 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
     steps.extend(user_limits);
 
     steps
+}
+
+/// Reads the cluster state, because [`Groups::can_write_format`] may not reflect its latest change yet.
+fn has_format_11(groups: &Groups) -> bool {
+    groups.cluster().replica.read().state.format_version_in_use() >= formats::WAITING_PUBLISHERS
+}
+
+/// Keeps the usage of the other groups, which the broker's maintenance updates.
+fn wanted_storage(groups: &Groups, current: Option<SharedStorage>) -> SharedStorage {
+    SharedStorage {
+        groups: groups.topology().partitions.min(InboxGroup::COUNT_MAX),
+        memory_bytes_max: groups.config().limit_source.as_ref().map_or(u64::MAX, |source| source.inbox_memory_bytes()),
+        used_by_others: current.map_or_default(|storage| storage.used_by_others),
+    }
 }
 
 fn has_had_override(groups: &Groups) -> bool {
@@ -223,33 +249,16 @@ fn missing_user_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxM
 /// Reports the group's metrics. Only the leader reports them, so that a sum over all nodes counts each group once.
 struct MetricsReporter<'a> {
     hosted: &'a HostedInboxes,
-    warned_at: Option<Instant>,
 }
 
 impl MetricsReporter<'_> {
-    async fn run(mut self) {
+    async fn run(self) {
         let mut positions = self.hosted.replica().watch();
         positions.mark_changed();
         while positions.changed().await.is_ok() {
             let counts = self.hosted.replica().read().state.state.counts();
             self.set_gauges(counts);
-            self.warn_if_half_full(counts.bytes);
             sleep(MAINTENANCE_INTERVAL).await;
-        }
-    }
-
-    fn warn_if_half_full(&mut self, bytes: u64) {
-        let limit = self.hosted.replica().read().state.state.limits().group_bytes;
-        if bytes > limit / 2 && self.warned_at.is_none_or(|at| at.elapsed() >= HALF_FULL_WARNING_INTERVAL) {
-            self.warned_at = Some(Instant::now());
-            tracing::warn!(
-                group = %self.hosted.handle().id(),
-                bytes,
-                limit,
-                "an inbox group uses over half of its share of limits.inbox_bytes, so its longest \
-                 queues are full or soon will be; raise it with `rollcall limits set inbox_bytes=SIZE`, or delete \
-                 sessions"
-            );
         }
     }
 
@@ -291,6 +300,10 @@ mod tests {
 
         fn default_group_bytes(&self, _: &Resources) -> Option<RangeInclusive<u64>> {
             None
+        }
+
+        fn inbox_memory_bytes(&self) -> u64 {
+            0
         }
 
         fn retained_limits(&self) -> RetainedLimits {

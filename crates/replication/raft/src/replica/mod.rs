@@ -47,6 +47,10 @@ pub trait ReplicatedState: Sized + Send + Sync + 'static {
     fn real_time(&self) -> &RealTime;
     /// Applies the command at the given log index. Never fails: a rejection is an outcome.
     fn apply(&mut self, index: LogIndex, command: Self::Command) -> Self::Outcome;
+    /// Returns the records that the last command has added to spools.
+    fn spool_appends(&self) -> &[rollcall_inbox::SpoolAppend] {
+        &[]
+    }
     /// Follows [`Self::apply`] only on the leader that responds to the command, so never on a follower or in a replay.
     fn report_effects(&mut self) {}
 

@@ -3,6 +3,7 @@
 //! A running cluster finishes its work between groups before a backup reads them. Here each log just ends, so this file
 //! does that work with the state machine's own commands, on the states in memory.
 
+use super::spools::SalvagedSpools;
 use crate::{
     Inboxes,
     backup::session_parts::{MessageLookup, SessionParts},
@@ -12,11 +13,12 @@ use crate::{
 };
 use rollcall_inbox::{
     Command, InboxMaintenance, InboxQueryResponse, InboxReadRequest, InboxState, Ingest, IngestSource, Item,
-    LogPosition, Query, Reader, SessionView, SpoolId, Step,
+    LogPosition, Query, Reader, SessionView, SpoolAppend, Step,
 };
 use rollcall_presence::PartitionState;
+use rollcall_storage::StoppedDirectory;
 use rollcall_types::{
-    ClusterTime, Epoch, GroupId, InboxGroup, LogIndex, PartitionId, RealTime, WallTime, partition_of,
+    ClusterTime, Epoch, GroupId, InboxGroup, LogIndex, PartitionId, QueuePolicy, RealTime, WallTime, partition_of,
 };
 use std::collections::BTreeMap;
 
@@ -37,6 +39,8 @@ struct SalvagedInboxGroup<'s> {
     /// The wall-clock time of the state.
     taken_at: WallTime,
     messages: SalvagedMessages<'s>,
+    directory: &'s StoppedDirectory,
+    spool_appends: Vec<SpoolAppend>,
 }
 
 impl<'s> SalvagedInboxes<'s> {
@@ -68,10 +72,12 @@ impl<'s> SalvagedInboxes<'s> {
             last_index: LogIndex(replayed.last.index),
             taken_at: real_time.to_wall_clock(now),
             messages: SalvagedMessages::new(chosen, replayed.snapshot_index, replicas),
+            directory: &survivors[replayed.survivor].directory,
+            spool_appends: replayed.spool_appends,
         };
 
         // In a group of stored format 6, the first policy parks the messages of shared subscriptions that have no member.
-        let policy = group.state.policy().unwrap_or_default();
+        let policy = group.state.policy().unwrap_or(QueuePolicy::DropNewest);
         group.apply_at(now, InboxMaintenance::SetPolicy(policy));
         self.groups.insert(id, group);
     }
@@ -139,29 +145,20 @@ impl<'s> SalvagedInboxes<'s> {
         self.groups.iter().map(|(id, group)| (*id, &group.state))
     }
 
-    /// Returns the number of records in the spools of each sink that has any.
-    pub(super) fn sink_records(&self) -> BTreeMap<String, u64> {
-        let mut records = BTreeMap::new();
-        for (id, spool) in self.groups.values().flat_map(|group| group.state.spools().all()) {
-            if let SpoolId::Sink(sink) | SpoolId::Retries(sink) | SpoolId::DeadLetters(sink) = id
-                && spool.pending_records() > 0
-            {
-                *records.entry(sink.to_string()).or_default() += spool.pending_records();
-            }
-        }
-
-        records
-    }
-
     /// Passes the parts of all groups to `write_part`. Returns the groups that have unreadable messages, with their
     /// number.
     pub(super) fn write(
         self,
+        findings: &mut Vec<String>,
         mut write_part: impl FnMut(InboxGroup, &[u8]) -> Result<(), String>,
     ) -> Result<Vec<(InboxGroup, usize)>, String> {
         let mut unreadable = Vec::new();
         for (id, mut group) in self.groups {
             group.write(|part| write_part(id, part))?;
+
+            let spools = group.state.spools().all().clone();
+            let spools = SalvagedSpools::new(GroupId::inbox_group(id), group.directory, spools, &group.spool_appends);
+            findings.extend(spools.write(|part| write_part(id, part))?);
 
             let count = group.messages.unreadable_count();
             if count > 0 {

@@ -6,6 +6,7 @@ mod feeds;
 mod inbox_groups;
 mod messages;
 mod replay;
+mod spools;
 mod survivors;
 #[cfg(test)]
 mod tests;
@@ -72,6 +73,7 @@ pub fn salvage(request: &SalvageRequest<'_>, output: &mut dyn Write) -> Result<S
         cluster_name: survivors.origin.cluster_name.clone(),
         program: env!("CARGO_PKG_VERSION").to_owned(),
         has_sessions: !inboxes.is_empty(),
+        filters_at_delivery: inboxes.states().any(|(_, state)| state.requires_read_checks()),
     };
 
     let (mut writer, beginning) = BackupWriter::begin(&header);
@@ -101,8 +103,7 @@ pub fn salvage(request: &SalvageRequest<'_>, output: &mut dyn Write) -> Result<S
     inboxes.complete_relays();
     job.findings.extend(feeds.complete(&mut inboxes));
 
-    let sink_records = inboxes.sink_records();
-    let unreadable = inboxes.write(|group, part| file.write(&writer.sessions(group, part)))?;
+    let unreadable = inboxes.write(&mut job.findings, |group, part| file.write(&writer.sessions(group, part)))?;
     file.write(&writer.end())?;
 
     for (group, messages) in unreadable {
@@ -116,7 +117,6 @@ pub fn salvage(request: &SalvageRequest<'_>, output: &mut dyn Write) -> Result<S
         directories: survivors.describe(),
         groups: job.groups,
         findings: job.findings,
-        sink_records,
     })
 }
 

@@ -6,6 +6,7 @@ use crate::{
     salvage::survivors::Survivors,
 };
 use rollcall_backup::GroupStatus;
+use rollcall_inbox::SpoolAppend;
 use rollcall_storage::{LogId, StoppedDirectory};
 use rollcall_types::{GroupId, LogIndex, NodeId};
 use std::{collections::BTreeSet, fmt::Display};
@@ -20,6 +21,7 @@ pub(super) struct ReplicaContents<S> {
     /// True if the state includes every entry that the node has acknowledged.
     is_intact: bool,
     damage: Vec<String>,
+    spool_appends: Vec<SpoolAppend>,
 }
 
 /// The state that was chosen for a group.
@@ -32,6 +34,8 @@ pub(super) struct Replayed<S> {
     pub(super) snapshot_index: Option<u64>,
     pub(super) voter_sets: Vec<BTreeSet<NodeId>>,
     pub(super) status: GroupStatus,
+    /// The records that the entries after the snapshot have added to spools.
+    pub(super) spool_appends: Vec<SpoolAppend>,
 }
 
 pub(super) fn index_of<S>(replayed: Option<&Replayed<S>>) -> LogIndex {
@@ -69,7 +73,7 @@ pub(super) fn best<S: ReplicatedState>(
     }
 
     let Some((survivor, contents)) = best else { return Ok(None) };
-    let ReplicaContents { state, last, snapshot_index, voter_sets, is_intact, .. } = contents;
+    let ReplicaContents { state, last, snapshot_index, voter_sets, is_intact, spool_appends, .. } = contents;
     let Some(last) = last else { return Ok(None) };
 
     // A voter whose directory shows no trace of the group may have lost its witness too.
@@ -87,7 +91,7 @@ pub(super) fn best<S: ReplicatedState>(
         GroupStatus::Damaged
     };
 
-    Ok(Some(Replayed { state, survivor, last, snapshot_index, voter_sets, status }))
+    Ok(Some(Replayed { state, survivor, last, snapshot_index, voter_sets, status, spool_appends }))
 }
 
 /// Loads the snapshot and applies the log to its end. The stored commit index is ignored, because it can be behind a
@@ -109,9 +113,11 @@ pub(super) fn replay<S: ReplicatedState>(
     }
 
     let snapshot_index = last.map(|last| last.index);
+    let mut spool_appends = Vec::new();
     while let Some(entry) = stored.entry_after(last) {
         let applied = replica.apply(&entry, false);
         applied.map_err(|error| undecodable(directory, &format!("entry {} of {group}", entry.log_id.index), &error))?;
+        spool_appends.extend_from_slice(replica.read().state.spool_appends());
         last = Some(entry.log_id);
     }
 
@@ -123,7 +129,15 @@ pub(super) fn replay<S: ReplicatedState>(
     let joint_config = membership.membership().get_joint_config();
     let voter_sets = joint_config.iter().map(|voters| voters.iter().copied().map(NodeId).collect()).collect();
 
-    Ok(ReplicaContents { state: replica.into_state(), last, snapshot_index, voter_sets, is_intact, damage })
+    Ok(ReplicaContents {
+        state: replica.into_state(),
+        last,
+        snapshot_index,
+        voter_sets,
+        is_intact,
+        damage,
+        spool_appends,
+    })
 }
 
 /// Describes data that cannot be decoded although its checksum is valid, which rules out damage.

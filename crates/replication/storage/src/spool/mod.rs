@@ -12,13 +12,14 @@ pub use frame::{DamagedRecord, SpoolFrames, decode_frames};
 
 use crate::{atomic_file, health::Health};
 use parking_lot::Mutex;
+use rollcall_types::GroupId;
 use std::{
     collections::BTreeSet,
     fs::{self, File},
     io,
     ops::Range,
     os::unix::fs::FileExt as _,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -131,14 +132,7 @@ impl SpoolFiles {
     /// Reads bytes that were appended earlier, without verifying them; see [`decode_frames`].
     pub fn read(&self, spool: u64, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         self.flush()?;
-        let mut bytes = vec![0; length];
-        for (segment, within, part) in split(offset, length) {
-            let path = self.path((spool, segment));
-            let read = File::open(&path).and_then(|file| file.read_exact_at(&mut bytes[part], within));
-            read.map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))?;
-        }
-
-        Ok(bytes)
+        read_segments(&self.directory, spool, offset, length)
     }
 
     /// Deletes the files that end at or before the offset that `needed_from` returns for their spool.
@@ -170,9 +164,28 @@ impl SpoolFiles {
         ignore_missing(fs::remove_dir_all(&self.directory))
     }
 
-    fn path(&self, (spool, segment): Segment) -> PathBuf {
-        self.directory.join(format!("{spool}-{segment}"))
+    fn path(&self, segment: Segment) -> PathBuf {
+        segment_path(&self.directory, segment)
     }
+}
+
+pub(crate) fn group_directory(data_directory: &Path, group: GroupId) -> PathBuf {
+    data_directory.join("spools").join(format!("group-{}", group.0))
+}
+
+fn segment_path(directory: &Path, (spool, segment): Segment) -> PathBuf {
+    directory.join(format!("{spool}-{segment}"))
+}
+
+pub(crate) fn read_segments(directory: &Path, spool: u64, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; length];
+    for (segment, within, part) in split(offset, length) {
+        let path = segment_path(directory, (spool, segment));
+        let read = File::open(&path).and_then(|file| file.read_exact_at(&mut bytes[part], within));
+        read.map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))?;
+    }
+
+    Ok(bytes)
 }
 
 fn parse_file_name(name: &str) -> Option<Segment> {

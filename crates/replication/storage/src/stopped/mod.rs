@@ -161,6 +161,11 @@ impl StoppedDirectory {
         ClockFile::at(&self.path, self.id?).read().ok().flatten()
     }
 
+    /// Returns bytes of a spool, without verifying them. Those that the log has added since the snapshot may be missing.
+    pub fn read_spool(&self, group: GroupId, spool: u64, offset: u64, length: usize) -> std::io::Result<Vec<u8>> {
+        crate::spool::read_segments(&crate::spool::group_directory(self.path(), group), spool, offset, length)
+    }
+
     /// Returns what the directory stores of a group, which may be nothing.
     #[must_use]
     pub fn replica(&self, group: GroupId) -> StoredReplica<'_> {

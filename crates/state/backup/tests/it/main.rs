@@ -22,6 +22,7 @@ fn head() -> BackupHeader {
         cluster_name: "l\u{e4}b".to_owned(),
         program: "0.1.0".to_owned(),
         has_sessions: false,
+        filters_at_delivery: false,
     }
 }
 

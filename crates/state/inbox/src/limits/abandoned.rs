@@ -1,4 +1,4 @@
-//! Keeps devices that do not return from filling an inbox group, from storage format 8 on.
+//! Keeps devices that do not return from filling an inbox group, in storage formats 8 to 10.
 //!
 //! They use the pool only until messages fill 8/15 of what the sessions leave of it, so sessions alone never restrict
 //! them. The group is then at least two fifths full, which is above the level of its alarm. The rest of the pool is
@@ -8,7 +8,7 @@ use crate::limits::Budget;
 use crate::parts::inbox::Inbox;
 use crate::parts::subscribed::StoredSubscription;
 
-/// The byte limit of a persistent queue for which none is configured.
+/// The default byte limit of a persistent queue before storage format 11.
 pub const DEFAULT_QUEUE_BYTES: u64 = 256 << 20;
 const ABANDONED_AFTER_MS: u64 = 3_600_000;
 
@@ -38,8 +38,7 @@ impl Budget<'_> {
     }
 
     fn is_long_offline(&self, inbox: &Inbox) -> bool {
-        let disconnected_at = inbox.ends_at.0.saturating_sub(u64::from(inbox.expiry_s) * 1000);
-        inbox.connection.is_none() && self.stored.time.0.saturating_sub(disconnected_at) >= ABANDONED_AFTER_MS
+        inbox.connection.is_none() && self.stored.time.since(inbox.active_at()) >= ABANDONED_AFTER_MS
     }
 
     fn has_default_limits(&self, inbox: &Inbox) -> bool {

@@ -1,4 +1,4 @@
-//! Keeps broadcasts to many devices from filling an inbox group, from storage format 8 on.
+//! Keeps broadcasts to many devices from filling an inbox group, in storage formats 8 to 10.
 //!
 //! Broadcasts have a budget of a quarter of the group's byte limit. The second half of the budget is for short queues,
 //! so that devices that never return leave space for those that are offline briefly. Beyond the budget, an offline
@@ -17,10 +17,14 @@ const SHORT_QUEUE_MESSAGES: u32 = 1000;
 
 impl Budget<'_> {
     pub(crate) fn broadcast_budget(&self) -> u64 {
-        if self.stored.has_format_8() { self.stored.limits.group_bytes / 4 } else { u64::MAX }
+        if self.stored.has_format_8() && !self.stored.has_format_11() {
+            self.stored.limits.group_bytes / 4
+        } else {
+            u64::MAX
+        }
     }
 
-    pub(crate) fn broadcast_bytes(&self) -> u64 {
+    fn broadcast_bytes(&self) -> u64 {
         let (bytes, deliveries) = self.needed.broadcasts();
         bytes + DELIVERY_BYTES * deliveries
     }

@@ -95,7 +95,9 @@ impl Budget<'_> {
         let (messages, bytes) = inbox.usage();
         let (unreported, bytes_max) = match inbox.connection {
             Some(_) => (UNREPORTED_MAX, limits.bytes),
-            None => (0, limits.bytes.min(self.share_of_reserve(inbox).max(bytes.saturating_add(self.free_in_pool())))),
+            None => {
+                (0, limits.bytes.min(self.share_of_reserve(inbox).max(bytes.saturating_add(self.free_in_pool(inbox)))))
+            }
         };
 
         Capacity {
@@ -111,7 +113,7 @@ impl Budget<'_> {
         }
 
         let (messages, bytes) = inbox.usage();
-        let share = self.share_of_reserve(inbox).max(bytes.saturating_add(self.free_in_pool()));
+        let share = self.share_of_reserve(inbox).max(bytes.saturating_add(self.free_in_pool(inbox)));
         let bytes_max = self.limits_of(inbox).bytes.min(share) / 2;
         Capacity {
             messages: TRANSFER_QUEUE_MAX.saturating_sub(messages),

@@ -1,19 +1,21 @@
 //! Checks whether a message fits in an inbox, and computes the backpressure on publishers.
 //!
-//! Any inbox may use the pool, which is three quarters of its group's byte limit, first come, first served. The rest is
-//! a reserve that is divided evenly among the inboxes, so that unread inboxes cannot starve the others. Before storage
-//! format 8, each is half of the limit. `broadcasts.rs` and `abandoned.rs` restrict the use of the pool.
+//! `storage.rs` has the rules. Those of older storage formats remain for their log entries: any inbox may use the pool,
+//! which is three quarters of its group's byte limit, and the rest is divided evenly among the inboxes. Before storage
+//! format 8, each is half of the limit. `broadcasts.rs` and `abandoned.rs` restrict the use of that pool.
 
 pub(crate) mod abandoned;
 mod broadcasts;
 pub(crate) mod fill_report;
 mod members;
+pub(crate) mod storage;
 
 use std::num::NonZeroU64;
 
-use rollcall_types::{ClientId, ClusterTime, ConditionId, QoS};
+use rollcall_types::{ClientId, ClusterTime, ConditionId, QoS, QueuePolicy};
 
 use crate::command::InboxLimits;
+use crate::limits::storage::QueueLoad;
 use crate::outcome::UNREPORTED_MAX;
 use crate::parts::clients::ClientIndex;
 use crate::parts::delivery::{DELIVERY_BYTES, Delivery};
@@ -108,10 +110,7 @@ impl Budget<'_> {
             let mut congested = Vec::new();
             let mut visit = |inbox: &Inbox, allowance| {
                 // A client that is about to reconnect must not lose the backlog that waits for it.
-                let offline_since = ClusterTime(inbox.ends_at.0.saturating_sub(u64::from(inbox.expiry_s) * 1000));
-                let active_at =
-                    inbox.connection.as_ref().map_or(offline_since, |connection| connection.last_progress_at);
-                let pressure = if now.since(active_at) < query.stalled_after_ms {
+                let pressure = if now.since(inbox.active_at()) < query.stalled_after_ms {
                     self.fill_pressure(inbox, allowance)
                 } else {
                     0
@@ -161,7 +160,8 @@ impl Budget<'_> {
     fn for_each_subscriber(&self, topic: &str, mut on_inbox: impl FnMut(&Inbox, Allowance)) {
         let recipients = self.recipients_if_restricted(topic, &[]);
         let mut visit = |slot: &Slot, options: &Options| {
-            if let Some(inbox) = self.stored.inboxes.get(*slot).filter(|_| options.qos != QoS::AtMostOnce) {
+            let is_queued = options.qos != QoS::AtMostOnce && !options.is_suspended;
+            if let Some(inbox) = self.stored.inboxes.get(*slot).filter(|_| is_queued) {
                 on_inbox(inbox, self.allowance(inbox, topic, recipients));
             }
         };
@@ -193,6 +193,10 @@ impl Budget<'_> {
 
     /// Returns the usage above which an inbox has only its even share of the rest.
     pub(crate) fn pool_bytes(&self) -> u64 {
+        if self.stored.has_format_11() {
+            return self.storage_size().bytes / 4 * 3;
+        }
+
         self.reserve_bytes() * if self.stored.has_format_8() { 3 } else { 1 }
     }
 
@@ -200,7 +204,12 @@ impl Budget<'_> {
         self.stored.limits.group_bytes / if self.stored.has_format_8() { 4 } else { 2 }
     }
 
-    pub(crate) fn free_in_pool(&self) -> u64 {
+    /// Returns how many bytes the inbox can add, apart from its share of the reserve.
+    pub(crate) fn free_in_pool(&self, inbox: &Inbox) -> u64 {
+        if self.stored.has_format_11() {
+            return self.headroom(QueueLoad::of(inbox)).bytes;
+        }
+
         self.pool_bytes().saturating_sub(self.group_bytes())
     }
 
@@ -223,27 +232,36 @@ impl Budget<'_> {
     }
 
     pub(crate) fn has_capacity_for_inbox(&self) -> bool {
-        if !self.stored.has_format_8() {
-            return INBOX_BYTES <= self.free_in_pool();
+        if self.stored.has_format_11() {
+            return self.has_room_for_session();
         }
+
+        if !self.stored.has_format_8() {
+            return self.group_bytes() + INBOX_BYTES <= self.pool_bytes();
+        }
+
         // New sessions may use half of the reserve, so that a few abandoned queues do not keep them out.
         self.group_bytes() + INBOX_BYTES <= self.pool_bytes() + self.reserve_bytes() / 2
             && INBOX_BYTES * (self.clients.len() as u64 + 1) <= self.stored.limits.group_bytes / 2
     }
 
     pub(crate) fn group_has_capacity(&self, delivery: &Delivery) -> bool {
-        self.group_bytes() + u64::from(delivery.bytes) + DELIVERY_BYTES <= self.group_bytes_max()
+        self.storage_usage().bytes + u64::from(delivery.bytes) + DELIVERY_BYTES <= self.group_bytes_max()
     }
 
     pub(crate) fn group_bytes_max(&self) -> u64 {
-        self.stored.limits.group_bytes.saturating_add(self.stored.excess_bytes)
+        self.storage_size().bytes.saturating_add(self.stored.excess_bytes)
     }
 
     pub(crate) fn bytes_beyond_pool(&self) -> u64 {
-        self.group_bytes().saturating_sub(self.pool_bytes())
+        self.storage_usage().bytes.saturating_sub(self.pool_bytes())
     }
 
     fn is_far_from_full(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
+        if self.stored.has_format_11() {
+            return self.is_below_half(QueueLoad::of(inbox), delivery.bytes.into());
+        }
+
         let free = self.transfer_capacity(inbox);
         let (messages, bytes) = inbox.usage();
         let bytes = bytes + u64::from(delivery.bytes);
@@ -252,7 +270,21 @@ impl Budget<'_> {
 
     pub(crate) fn fill_level(&self, query: &FillQuery, now: ClusterTime) -> FillLevel {
         let delivery = Delivery { bytes: query.bytes, ..Delivery::default() };
-        let fill_under = |inbox: &Inbox, allowance| match inbox.has_expired(now) {
+        let takes_any = |inbox: &Inbox| {
+            inbox.has_expired(now)
+                || (self.stored.has_format_11() && self.policy_of(inbox).is_some_and(QueuePolicy::drops))
+        };
+
+        let fill_of_kept = |slot: Slot| {
+            let inbox = self.stored.inboxes.get(slot).filter(|inbox| !takes_any(inbox));
+            match inbox.and_then(|inbox| self.kept_load(inbox)) {
+                Some(kept) if !self.fits(kept, query.bytes.into()) => FillLevel::Full,
+                Some(kept) if !self.is_below_half(kept, query.bytes.into()) => FillLevel::High,
+                _ => FillLevel::Low,
+            }
+        };
+
+        let fill_under = |inbox: &Inbox, allowance| match takes_any(inbox) {
             true => FillLevel::Low,
             false if !self.has_capacity(inbox, &delivery, allowance) => FillLevel::Full,
             false if allowance == Allowance::Normal && self.is_far_from_full(inbox, &delivery) => FillLevel::Low,
@@ -265,7 +297,10 @@ impl Budget<'_> {
             let recipients = self.recipients_if_restricted(topic, passed);
             let fill_of = |inbox: &Inbox| fill_under(inbox, self.allowance(inbox, topic, recipients));
             self.filters.for_each_plain_match(topic, passed, self.stored.index, |slot, options| {
-                fullest = fullest.max(self.stored.eligible_inbox(slot, options).map_or(FillLevel::Low, fill_of));
+                fullest = fullest.max(match options.is_suspended {
+                    true => fill_of_kept(slot),
+                    false => self.stored.eligible_inbox(slot, options).map_or(FillLevel::Low, fill_of),
+                });
             });
             fullest
         };
@@ -281,12 +316,17 @@ impl Budget<'_> {
                     .filter_map(|(slot, options)| self.stored.eligible_inbox(*slot, options))
                     .map(fill_of)
                     .min()
+                    .or_else(|| Some(fill_of_kept(self.filters.keeping_member(filter)?.0)))
                     .unwrap_or(FillLevel::Low)
             }
         }
     }
 
     pub(crate) fn has_capacity(&self, inbox: &Inbox, delivery: &Delivery, allowance: Allowance) -> bool {
+        if self.stored.has_format_11() {
+            return self.fits(QueueLoad::of(inbox), delivery.bytes.into());
+        }
+
         let limits = self.limits_under(inbox, allowance);
         let (messages, bytes) = inbox.usage();
         let cost = u64::from(delivery.bytes) + DELIVERY_BYTES;
@@ -343,7 +383,7 @@ impl Budget<'_> {
 
     /// Returns the backpressure that the group's byte limit causes for an inbox of `weight` bytes.
     fn pressure_of_group(&self, inbox: &Inbox, weight: u64) -> u32 {
-        let left = self.free_in_pool();
+        let left = self.free_in_pool(inbox);
         if weight <= left { 0 } else { upper_half_permille(weight, self.share_of_reserve(inbox).max(weight + left)) }
     }
 

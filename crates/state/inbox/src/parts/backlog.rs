@@ -42,7 +42,7 @@ impl<T> Backlog<T> {
         self.next += 1;
     }
 
-    pub(crate) fn iter_from(&self, number: u64) -> impl Iterator<Item = &(Delivery, T)> {
+    pub(crate) fn iter_from(&self, number: u64) -> impl Iterator<Item = &(Delivery, T)> + Clone {
         self.waiting.range(self.count_below(number)..)
     }
 

@@ -12,7 +12,7 @@ use super::inbox::Slot;
 use super::node_counts::NodeCounts;
 use super::options::Options;
 use super::patterns::{PatternIndex, pattern_route};
-use super::subscribed::StoredSubscription;
+use super::subscribed::{StoredSubscription, Suspension};
 use crate::query::Route;
 
 #[derive(Clone, Debug, Default)]
@@ -24,7 +24,7 @@ pub(crate) struct FilterIndex {
     pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
     pub(crate) subscribers: FilterMap<Subscribers>,
     pub(crate) patterns: PatternIndex,
-    /// The number of QoS 1 and 2 subscriptions that are not suspended.
+    /// The number of QoS 1 and 2 subscriptions that have a route.
     pub(crate) routed_subscriptions: u64,
     pub(crate) offline_subscriptions: u64,
     pub(crate) offline_suspended: u64,
@@ -111,7 +111,7 @@ impl FilterIndex {
         for (listed, step) in [(old, -1), (new, 1)] {
             let Some((subscribed, away_from)) = listed else { continue };
             let is_routed = subscribed.qos != QoS::AtMostOnce && (shared.is_some() || subscribed.condition().is_none());
-            users.adjust_counts(is_routed, away_from, step);
+            users.adjust_counts(is_routed, subscribed.is_suspended(), away_from, step);
 
             if subscribed.qos != QoS::AtMostOnce {
                 self.routed_subscriptions = self.routed_subscriptions.saturating_add_signed(step.into());
@@ -133,7 +133,8 @@ impl FilterIndex {
             members.connected.remove(&slot);
             members.offline.remove(&slot);
             if let Some((subscribed, away_from)) = new {
-                let among = if away_from.is_some() { &mut members.offline } else { &mut members.connected };
+                let is_absent = away_from.is_some() || subscribed.is_suspended();
+                let among = if is_absent { &mut members.offline } else { &mut members.connected };
                 among.insert(slot, Options::of(subscribed, Some(filter)));
             }
         } else {
@@ -202,14 +203,17 @@ impl FilterIndex {
         self.changes.extend(patterns.routes_after("").map(|route| Route { count: 0, ..route }));
     }
 
-    /// Returns true for a suspended subscription, which is only counted: it has no route and matches nothing.
+    /// Returns true for a suspended subscription that is only counted: it has no route and matches nothing.
     fn count_if_suspended(&mut self, (subscribed, last_node): IndexedSubscription<'_>, step: i32) -> bool {
-        if !subscribed.is_suspended {
+        if subscribed.is_suspended() && last_node.is_some() {
+            self.offline_suspended = self.offline_suspended.saturating_add_signed(step.into());
+        }
+
+        if subscribed.suspension != Suspension::Discarding {
             return false;
         }
 
         if last_node.is_some() {
-            self.offline_suspended = self.offline_suspended.saturating_add_signed(step.into());
             self.offline_subscriptions = self.offline_subscriptions.saturating_add_signed(step.into());
         }
 
@@ -252,6 +256,11 @@ impl FilterIndex {
         }
     }
 
+    /// Returns a suspended member that keeps the messages of the shared subscription.
+    pub(crate) fn keeping_member(&self, filter: &str) -> Option<(Slot, &Options)> {
+        self.members(filter)?.offline.iter().map(|(slot, options)| (*slot, options)).find(|(_, one)| one.is_suspended)
+    }
+
     pub(crate) fn members(&self, filter: &str) -> Option<&Members> {
         self.subscribers.get(filter)?.members.as_deref()
     }
@@ -281,12 +290,12 @@ impl Subscribers {
         }
     }
 
-    fn adjust_counts(&mut self, is_routed: bool, away_from: Option<NodeId>, step: i32) {
+    fn adjust_counts(&mut self, is_routed: bool, is_suspended: bool, away_from: Option<NodeId>, step: i32) {
         let add = |count: &mut u32| *count = count.saturating_add_signed(step);
         add(&mut self.all);
         if is_routed {
             add(&mut self.routed);
-            if away_from.is_none() {
+            if away_from.is_none() && !is_suspended {
                 add(&mut self.routed_connected);
             }
         }

@@ -10,7 +10,7 @@ use super::backlog::Backlog;
 use super::delivery::Delivery;
 use super::login::Login;
 use super::queue::Queue;
-use super::subscribed::StoredSubscription;
+use super::subscribed::{StoredSubscription, Suspension};
 use crate::command::Attachment;
 use crate::outcome::UNREPORTED_MAX;
 
@@ -85,6 +85,12 @@ impl Inbox {
         self.connection.is_none().then_some(self.node)
     }
 
+    /// Returns when the client disconnected, or when its connection last kept up or made progress.
+    pub(crate) fn active_at(&self) -> ClusterTime {
+        let disconnected_at = ClusterTime(self.ends_at.0.saturating_sub(u64::from(self.expiry_s) * 1000));
+        self.connection.as_ref().map_or(disconnected_at, |connection| connection.last_progress_at)
+    }
+
     pub(crate) fn has_expired(&self, now: ClusterTime) -> bool {
         self.connection.is_none() && self.ends_at <= now
     }
@@ -131,7 +137,7 @@ impl Inbox {
     }
 
     pub(crate) fn suspended_filters(&self) -> Vec<String> {
-        self.subscriptions.iter().filter(|one| one.is_suspended).map(|one| one.filter().to_owned()).collect()
+        self.subscriptions.iter().filter(|one| one.is_suspended()).map(|one| one.filter().to_owned()).collect()
     }
 
     pub(crate) fn insert_subscription(&mut self, at: usize, new: StoredSubscription) {
@@ -174,14 +180,14 @@ impl Slots {
     pub(crate) fn suspended(&self) -> Vec<(Slot, u32)> {
         let inboxes = self.all().filter_map(|slot| Some((slot, self.get(slot)?)));
         let all = inboxes.flat_map(|(slot, inbox)| (0..).zip(&inbox.subscriptions).map(move |one| (slot, one)));
-        all.filter(|(_, (_, one))| one.is_suspended).map(|(slot, (at, _))| (slot, at)).collect()
+        all.filter(|(_, (_, one))| one.is_suspended()).map(|(slot, (at, _))| (slot, at)).collect()
     }
 
     /// The inverse of [`Self::suspended`].
     pub(crate) fn mark_suspended(&mut self, suspended: &[(Slot, u32)]) {
         for &(slot, at) in suspended {
             if let Some(one) = self.get_mut(slot).and_then(|inbox| inbox.subscriptions.get_mut(at as usize)) {
-                one.is_suspended = true;
+                one.suspension = Suspension::Discarding;
             }
         }
     }

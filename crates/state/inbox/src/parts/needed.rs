@@ -55,6 +55,10 @@ impl NeededMessages {
         self.deliveries
     }
 
+    pub(crate) fn blocks(&self) -> u64 {
+        self.blocks.len() as u64
+    }
+
     /// Returns the total size of the needed messages, counting each message once.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes

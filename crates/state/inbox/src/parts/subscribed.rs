@@ -19,9 +19,19 @@ pub(crate) struct StoredSubscription {
     pub(crate) retain_as_published: bool,
     pub(crate) subscription_id: Option<NonZeroU32>,
     pub(crate) retained_copy: Option<Box<RetainedCopyState>>,
-    /// Snapshots store this flag in a section of its own.
+    /// Snapshots store this in sections of their own.
     #[serde(skip)]
-    pub(crate) is_suspended: bool,
+    pub(crate) suspension: Suspension,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Suspension {
+    #[default]
+    Active,
+    /// It matches nothing: it has QoS 0, was never allowed, or was suspended before storage format 11.
+    Discarding,
+    /// Its messages are kept until it resumes.
+    Keeping,
 }
 
 /// The state of a subscription whose retained messages have not all been copied yet.
@@ -46,7 +56,11 @@ impl StoredSubscription {
             retain_as_published,
             subscription_id,
             retained_copy,
-            is_suspended: subscription.is_marked_suspended(),
+            suspension: match subscription.suspension_marks() {
+                0 => Suspension::Active,
+                1 => Suspension::Discarding,
+                _ => Suspension::Keeping,
+            },
         }
     }
 
@@ -61,13 +75,30 @@ impl StoredSubscription {
         split_condition(&self.joined).0
     }
 
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.suspension != Suspension::Active
+    }
+
+    pub(crate) fn keeps_messages(&self) -> bool {
+        self.suspension == Suspension::Keeping
+    }
+
+    /// Returns the state to which a suspension takes this subscription, if it then has `qos`.
+    pub(crate) fn suspension_at(&self, qos: QoS, has_format_11: bool) -> Suspension {
+        match self.suspension {
+            Suspension::Active if has_format_11 && qos != QoS::AtMostOnce => Suspension::Keeping,
+            Suspension::Active => Suspension::Discarding,
+            suspended => suspended,
+        }
+    }
+
     pub(crate) fn is_shared(&self) -> bool {
         split_shared(&self.joined).is_some()
     }
 
     /// Returns true if a pattern route can stand for this subscription, provided that its filter has a pattern.
     pub(crate) fn may_fold(&self) -> bool {
-        self.qos != QoS::AtMostOnce && !self.is_suspended && !self.is_shared() && self.condition().is_none()
+        self.qos != QoS::AtMostOnce && !self.is_suspended() && !self.is_shared() && self.condition().is_none()
     }
 
     pub(crate) fn condition(&self) -> Option<&str> {

@@ -220,6 +220,13 @@ pub enum SpoolChange {
     /// Retries dead letters of which the rules have made more records than there were letters. The additional records
     /// follow the moved ones, and count as accepted. Added in storage format 8.
     AdvanceExpanded(Advance, Vec<Arc<EncodedRecord>>),
+    /// Appends records from a backup, if the spool has `first` records so far. It has no effect if it has more, and fails
+    /// if it has fewer. Added in storage format 11.
+    Restore {
+        spool: SpoolId,
+        first: u64,
+        records: Vec<Arc<EncodedRecord>>,
+    },
 }
 
 impl SpoolChange {

@@ -92,6 +92,16 @@ impl Spools {
                 self.get_or_create(spool).dropped += dropped;
                 self.record_loss(LossReason::SourceDropped, spool, *dropped);
             }
+            SpoolChange::Restore { spool, first, records } => {
+                // Dead letters are removed with the spool of their sink or source.
+                if let SpoolId::DeadLetters(_) | SpoolId::SourceDeadLetters(_) = spool {
+                    self.get_or_create(&spool.counterpart()?);
+                }
+
+                if self.get_or_create(spool).tail.sequence.checked_sub(*first)? == 0 {
+                    records.iter().for_each(|record| self.append(spool, record, 0, appends));
+                }
+            }
             SpoolChange::Delivered { sink, number, total } => {
                 self.by_id.get(&SpoolId::Sink(sink.clone())).filter(|spool| spool.number == *number)?;
                 let retries = self.get_or_create(&SpoolId::Retries(sink.clone()));

@@ -3,3 +3,4 @@
 
 mod publish;
 mod sessions;
+pub(crate) mod suspensions;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use rollcall_types::{ClientId, Epoch, InboxGroup, Message, QoS, QueuePolicy};
 
 use crate::command::{DirectMessage, Exports, Ingest, IngestSource, Operation, Publish, Republish, RepublishAction};
-use crate::limits::Allowance;
+use crate::limits::{Allowance, storage::QueueLoad};
 use crate::outcome::{EndedSession, EnqueueResult, Outcome};
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::{Inbox, Slot};
@@ -166,11 +166,11 @@ impl InboxState {
 
             let incoming = IncomingMessage { message, id: publish.id, is_from_feed, recipients: 1 };
 
-            // An orphan is stored if there is space to park it, or if the queue policy `reject` lets it exceed the
-            // limits. A transferred message was accepted earlier and is only being moved, so it is always stored.
+            // An orphan is stored if there is space to park it, or if the policy `reject` of older formats lets it
+            // exceed the limits. A transferred message was accepted earlier and is only being moved, so it is always stored.
             let may_store_orphan = publish.to.choice == MemberChoice::Transferred
                 || self.budget().may_park(&filter, &delivery)
-                || self.may_exceed_limits(incoming);
+                || (!self.stored.has_format_11() && self.may_exceed_limits(self.stored.policy, incoming, &delivery));
             if may_store_orphan {
                 self.queues.store_orphan(&mut self.stored, delivery);
                 continue;
@@ -187,7 +187,14 @@ impl InboxState {
             let overflow = Publish { to, ..publish.clone() };
             let overflow_result = self.fan_out(&overflow, position, is_from_feed);
             let found_member = overflow_result.unserved.is_empty();
-            if !found_member {
+            if found_member {
+                continue;
+            }
+
+            // The members in this group have left, and those in other groups may still take the message.
+            if self.stored.has_format_11() && self.may_exceed_limits(self.stored.policy, incoming, &delivery) {
+                self.queues.park(&mut self.stored, delivery);
+            } else {
                 self.queues.count_shared_drop(&mut self.stored, &delivery);
             }
         }
@@ -246,7 +253,11 @@ impl InboxState {
             // QoS 0 is queued only for an offline client, and only if the proposer knew that the client is offline.
             // Otherwise the proposer may also have sent the message directly to the client's node.
             let is_qos_0 = options.qos.min(message.qos) == QoS::AtMostOnce;
-            if is_qos_0 {
+            if options.is_suspended {
+                if let Some(delivery) = delivery_with_options(published, message, options) {
+                    self.enqueue_suspended(slot, delivery, incoming, queued);
+                }
+            } else if is_qos_0 {
                 if self.stored.accepts_qos_0(slot, known_up_to) {
                     let retain = options.retain_as_published && message.retain;
                     self.enqueue(slot, published.at_qos_0(retain, options.labels.as_deref()), incoming, queued);
@@ -283,7 +294,14 @@ impl InboxState {
         }
 
         let Some((slot, options)) = self.budget().choose_member(filter, choice, published) else {
-            queued.unserved.push(filter.clone());
+            // A suspended member is the last resort, once the publisher's node has found no other one with capacity.
+            let keeping = self.routing.filters.keeping_member(filter).filter(|_| choice == MemberChoice::Overflow);
+            let keeping = keeping
+                .map(|(slot, options)| (slot, delivery_with_options(published, incoming.message, options.clone())));
+            match keeping {
+                Some((slot, Some(delivery))) => self.enqueue_suspended(slot, delivery, incoming, queued),
+                _ => queued.unserved.push(filter.clone()),
+            }
             return;
         };
 
@@ -346,20 +364,24 @@ impl InboxState {
         // The allowance selects the limit that applies: the normal one, or a lower one for a broadcast to many inboxes.
         let budget = self.budget();
         let allowance = budget.allowance(inbox, &incoming.message.topic, incoming.recipients);
+        let policy = budget.policy_of(inbox);
+        let is_below_half =
+            self.stored.has_format_11() && budget.is_below_half(QueueLoad::of(inbox), delivery.bytes.into());
+
         let is_duplicate = self.stored.queued_ids.client_has(incoming.id, &inbox.client_id, delivery.shared());
         if is_duplicate {
             // The client already has this message, so it counts as queued.
             queued.inboxes += 1;
-        } else if budget.has_capacity(inbox, &delivery, allowance)
-            || (!delivery.is_qos_0() && self.may_exceed_limits(incoming))
+        } else if is_below_half
+            || budget.has_capacity(inbox, &delivery, allowance)
+            || (!delivery.is_qos_0() && self.may_exceed_limits(policy, incoming, &delivery))
         {
-            // Either the message fits, or it has QoS 1 or 2 and the queue policy `reject` lets it enter a full queue.
             self.queues.append(&mut self.stored, slot, delivery, incoming.id);
             queued.inboxes += 1;
         } else {
             // The queue is full, so either its oldest messages or the new message are dropped.
             let has_freed_space =
-                self.stored.policy == Some(QueuePolicy::DropOldest) && self.drop_oldest_for(slot, &delivery, allowance);
+                policy == Some(QueuePolicy::DropOldest) && self.drop_oldest_for(slot, &delivery, allowance);
             if has_freed_space {
                 self.queues.append(&mut self.stored, slot, delivery, incoming.id);
                 queued.inboxes += 1;
@@ -373,17 +395,68 @@ impl InboxState {
             }
         }
 
+        if policy == Some(QueuePolicy::Wait) && !is_below_half {
+            self.stored.filling.insert(slot);
+        }
+
         queued.pressure = queued.pressure.max(self.budget().pressure_of(slot, allowance, now));
     }
 
-    /// Returns true if the message may enter a full queue. Under the queue policy `reject`, the publisher's node checks
-    /// for space before it proposes a message. A queue can fill up after that check, so the message is still accepted
-    /// while the group holds less than twice its byte limit. Wills and events are excluded.
-    fn may_exceed_limits(&self, incoming: IncomingMessage<'_>) -> bool {
-        self.stored.policy == Some(QueuePolicy::Reject)
-            && !incoming.is_from_feed
-            && !incoming.is_event()
-            && self.budget().group_bytes() / 2 < self.budget().group_bytes_max()
+    /// Like [`Self::enqueue`], for a subscription that is suspended. A full backlog never drops its oldest messages.
+    fn enqueue_suspended(
+        &mut self,
+        slot: Slot,
+        delivery: Delivery,
+        incoming: IncomingMessage<'_>,
+        queued: &mut EnqueueResult,
+    ) {
+        let budget = self.budget();
+        let inbox = self.stored.inboxes.get(slot).filter(|inbox| !inbox.has_expired(self.stored.time));
+        let Some(kept) = inbox.and_then(|inbox| budget.kept_load(inbox)) else { return };
+
+        let policy = budget.policy_of(kept.inbox);
+        let is_below_half = budget.is_below_half(kept, delivery.bytes.into());
+        if !budget.fits(kept, delivery.bytes.into()) && !self.may_exceed_limits(policy, incoming, &delivery) {
+            return self.queues.count_drop(&mut self.stored, slot, &delivery);
+        }
+
+        queued.inboxes += 1;
+        let client_id = kept.inbox.client_id.clone();
+        if self.stored.queued_ids.client_has(incoming.id, &client_id, delivery.shared()) {
+            return;
+        }
+
+        if self.stored.is_tracked_will(incoming.id) {
+            self.stored.queued_ids.record_will(incoming.id, &client_id, delivery.shared());
+        }
+
+        if policy == Some(QueuePolicy::Wait) && !is_below_half {
+            self.stored.filling.insert(slot);
+        }
+
+        match delivery.shared() {
+            Some(_) => self.queues.park(&mut self.stored, delivery),
+            None => self.keep(slot, &incoming.message.topic, delivery),
+        }
+    }
+
+    /// Returns true if the message may enter a full queue. Unless the policy drops, the publisher's node checks for space
+    /// before it proposes a message, so only those that were in flight arrive at a full queue.
+    fn may_exceed_limits(
+        &self,
+        policy: Option<QueuePolicy>,
+        incoming: IncomingMessage<'_>,
+        delivery: &Delivery,
+    ) -> bool {
+        let budget = self.budget();
+        let has_publisher = !incoming.is_from_feed && !incoming.is_event();
+
+        match policy {
+            Some(policy) if policy.drops() => false,
+            Some(_) if self.stored.has_format_11() => has_publisher || budget.has_room_for_event(delivery),
+            Some(_) => has_publisher && budget.group_bytes() / 2 < budget.group_bytes_max(),
+            None => false,
+        }
     }
 
     /// Drops the oldest messages until the new message fits, or until as many bytes are freed as the new message takes.
@@ -575,6 +648,14 @@ fn delivery_with_options(published: &Delivery, message: &Message, options: Optio
 
 /// Merges the options of another matching subscription of the same inbox into `kept`.
 fn merge(kept: &mut Options, other: &Options) {
+    // An active subscription delivers the message now, so a suspended one must not keep it too.
+    if kept.is_suspended != other.is_suspended {
+        if kept.is_suspended {
+            *kept = other.clone();
+        }
+        return;
+    }
+
     kept.qos = kept.qos.max(other.qos); // MQTT-3.3.4-2
     kept.retain_as_published |= other.retain_as_published;
     kept.is_copying_retained |= other.is_copying_retained;

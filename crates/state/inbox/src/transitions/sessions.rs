@@ -23,7 +23,9 @@ use rollcall_types::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::command::{Attach, Import, OfflineSubscribe, Progress, Restore, RestoredSession, RetainedOffset};
+use crate::command::{
+    Attach, Import, OfflineSubscribe, Progress, Restore, RestoredDelivery, RestoredSession, RetainedOffset,
+};
 use crate::loss_reason::LossReason;
 use crate::losses::Loss;
 use crate::outcome::{AttachResult, EndedSession, Outcome};
@@ -126,7 +128,7 @@ impl InboxState {
             attachment: self.stored.last_attachment,
             incarnation: owner.incarnation,
             last_progress_at: self.stored.time,
-            missed_events: 0,
+            missed_events: self.stored.missed_events.remove(&slot).into(),
             import_buffer: (attach.expects_import && !is_resumed).then(Box::default),
             last_change_index: None,
         }));
@@ -246,6 +248,8 @@ impl InboxState {
 
         let inbox = self.stored.inboxes.remove(slot)?;
         self.stored.drops.remove(&slot);
+        self.stored.missed_events.remove(&slot);
+        self.stored.filling.remove(slot);
         self.stored.forget_detach(slot);
         self.queues.drops_to_report.remove(&slot);
 
@@ -282,7 +286,7 @@ impl InboxState {
         let is_bounded_by_count = self.stored.policy.is_some();
         let sent_below = inbox.sent_upper_bound(is_bounded_by_count);
 
-        let mut lost_count = 0;
+        let mut lost_count = self.discard_kept(inbox);
         for delivery in inbox.deliveries() {
             self.queues.needed.remove_reference(&delivery);
 
@@ -436,9 +440,11 @@ impl InboxState {
         for ((message, recipients), position) in part.messages.iter().zip(position.onwards()) {
             let published = Delivery::new(message, position, self.stored.time);
             for to in recipients {
-                let delivery =
-                    published.with_options(to.qos, to.retain, Labels::of(&to.subscription_ids, to.shared.as_ref()));
+                let is_kept = to.shared.as_deref() == Some(RestoredDelivery::KEPT);
+                let labels = Labels::of(&to.subscription_ids, to.shared.as_ref().filter(|_| !is_kept));
+                let delivery = published.with_options(to.qos, to.retain, labels);
                 match (self.clients.get(&to.client_id, &self.stored.inboxes), delivery) {
+                    (Some(slot), Some(delivery)) if is_kept => self.keep(slot, &message.topic, delivery),
                     (Some(slot), Some(delivery)) => {
                         self.queues.append(&mut self.stored, slot, delivery, NO_DEDUPLICATION_ID)
                     }
@@ -480,7 +486,7 @@ impl InboxState {
         });
 
         self.queues.index_offline(&mut self.stored.inboxes, slot, None);
-        self.routing.subscribe(&mut self.stored, &mut self.queues.losses, slot, &session.subscriptions);
+        self.subscribe(slot, &session.subscriptions);
     }
 
     /// Adds or replaces a subscription of an offline client. Returns `None` if the client is connected, its session is
@@ -497,13 +503,13 @@ impl InboxState {
             return Some(Outcome::Full);
         }
 
-        self.routing.subscribe(&mut self.stored, &mut self.queues.losses, slot, std::slice::from_ref(subscription))
+        self.subscribe(slot, std::slice::from_ref(subscription))
     }
 
     /// Removes a subscription of an offline client whose last connection had this epoch.
     pub(crate) fn revoke(&mut self, client_id: &ClientId, epoch: Epoch, filter: &str) -> Option<Outcome> {
         let (slot, _) = self.offline_inbox(client_id, epoch).filter(|(_, inbox)| inbox.position_of(filter).is_ok())?;
-        self.routing.unsubscribe(&mut self.stored.inboxes, slot, &[filter])
+        self.unsubscribe(slot, &[filter])
     }
 
     /// Returns the inbox of an offline client whose last connection had this epoch.
@@ -528,7 +534,7 @@ impl InboxState {
         let subscription_index = inbox.position_of(filter).ok()?;
 
         // A suspended subscription must not receive messages.
-        if inbox.subscriptions[subscription_index].is_suspended && !messages.is_empty() {
+        if inbox.subscriptions[subscription_index].is_suspended() && !messages.is_empty() {
             return None;
         }
 

@@ -77,7 +77,7 @@ fn broadcasts_to_offline_devices_leave_space_for_backends_and_for_short_queues()
     (0..10).for_each(|number| offline(&mut world, &format!("car-{number}"), "all"));
     offline(&mut world, "backend", "#");
     world.publish_times(700, sized("all", 100));
-    assert!(fill_report(&world.state, 0).broadcasts.is_over_half() && world.state.counts().dropped_full == 0);
+    assert_eq!(world.state.counts().dropped_full, 0);
     world.publish_times(7300, sized("all", 100));
     assert_eq!(queued(&world, "car-9"), 500_000 / (100 + 11 * 32));
     let fill = Query::Fill(FillQuery { target: FillTarget::Topic("all".into()), bytes: 100 }.into());
@@ -95,12 +95,15 @@ fn broadcasts_stop_at_their_budget_except_for_connected_devices() {
     (0..40).for_each(|number| offline(&mut world, &format!("car-{number}"), "all"));
     world.subscriber("online", "all");
     world.publish_times(900, sized("all", 100));
-    assert!(fill_report(&world.state, 0).broadcasts.used.abs_diff(250_000) < 1000);
+    assert!(queued(&world, "car-0") * (100 + 41 * 32) <= 250_000);
     assert_eq!(queued(&world, "online"), 900);
 
+    // Expired sessions return their part of the budget.
     world.now = ClusterTime(20_000);
     world.housekeep(InboxMaintenance::Expire(100));
-    assert_eq!(fill_report(&world.state, 0).broadcasts.used, 0);
+    (0..40).for_each(|number| offline(&mut world, &format!("van-{number}"), "all"));
+    world.publish_times(10, sized("all", 100));
+    assert_eq!(queued(&world, "van-0"), 10);
 }
 
 #[test]
@@ -284,7 +287,7 @@ fn the_group_is_reported_as_filling_before_a_message_for_an_abandoned_device_is_
     for (cars, has_format_10) in [(9, false), (9, true), (49, true), (99, true)] {
         let mut world = idle_fleet(cars, has_format_10);
         let mut sent = 0;
-        while !fill_report(&world.state, 0).group.is_over_half() {
+        while !fill_report(&world.state, 0).storage.is_over_half() {
             assert!(queues_command(&mut world, sent % cars), "{cars} devices, {sent} messages");
             sent += 1;
         }

@@ -86,26 +86,25 @@ impl Connection {
             PublishOutcome::Accepted { matched: false } if is_mqtt_5 && !receipt.exactly_once => {
                 ReasonCode::NoMatchingSubscribers
             }
-            PublishOutcome::Accepted { .. } => ReasonCode::Success,
+            PublishOutcome::NoReceiver if is_mqtt_5 => ReasonCode::NoMatchingSubscribers,
+            PublishOutcome::Accepted { .. } | PublishOutcome::NoReceiver => ReasonCode::Success,
             PublishOutcome::NotAuthorized if is_mqtt_5 => ReasonCode::NotAuthorized,
-            // MQTT 3 has no code for an unauthorized publish, so the broker must either acknowledge it or disconnect
-            // (3.1.1, MQTT-3.3.5-2).
-            PublishOutcome::NotAuthorized => ReasonCode::Success,
+            // MQTT 3 allows either this or a disconnect (3.1.1, MQTT-3.3.5-2).
+            PublishOutcome::NotAuthorized if self.limits.acknowledges_denied_publishes => ReasonCode::Success,
             PublishOutcome::OverQuota { .. } => ReasonCode::QuotaExceeded,
-            PublishOutcome::NoReceiver | PublishOutcome::RetainedLimit if !is_mqtt_5 => ReasonCode::Success,
-            PublishOutcome::NoReceiver => ReasonCode::NoMatchingSubscribers,
-            PublishOutcome::RetainedLimit => ReasonCode::QuotaExceeded,
-            PublishOutcome::QueueFull { .. } | PublishOutcome::SpoolFull if is_mqtt_5 => ReasonCode::QuotaExceeded,
             PublishOutcome::Failed | PublishOutcome::Unavailable { .. } if is_mqtt_5 => ReasonCode::UnspecifiedError,
+            _ if is_mqtt_5 => ReasonCode::QuotaExceeded,
             // Without an acknowledgement, an MQTT 3 client resends the message on its next connection, where it is
             // processed again.
-            PublishOutcome::QueueFull { .. } | PublishOutcome::SpoolFull => {
+            _ => {
+                let reason = match outcome {
+                    PublishOutcome::NotAuthorized => CloseReason::NotAuthorized,
+                    PublishOutcome::Failed | PublishOutcome::Unavailable { .. } => CloseReason::NodeLost,
+                    _ => CloseReason::QuotaExceeded,
+                };
+
                 session.inbound.finish_dispatch(receipt.packet_id, false);
-                return self.end(DisconnectCause::ClosedByBroker(CloseReason::QuotaExceeded));
-            }
-            PublishOutcome::Failed | PublishOutcome::Unavailable { .. } => {
-                session.inbound.finish_dispatch(receipt.packet_id, false);
-                return self.end(DisconnectCause::ClosedByBroker(CloseReason::NodeLost));
+                return self.end(DisconnectCause::ClosedByBroker(reason));
             }
         };
 

@@ -266,6 +266,7 @@ fn a_rejected_connect_gets_the_code_for_its_version() {
         (ConnectRefusal::OtherAccount, Some(0x87), Some(5)),
         (ConnectRefusal::AccountsUnavailable, Some(0x88), Some(3)),
         (ConnectRefusal::Unavailable, Some(0x88), Some(3)),
+        (ConnectRefusal::SessionStorageFull, Some(0x97), Some(3)),
         (ConnectRefusal::SessionsUnavailable, Some(0x88), Some(3)),
         (ConnectRefusal::NotServing, Some(0x88), Some(3)),
         (ConnectRefusal::ShuttingDown, Some(0x88), Some(3)),

@@ -20,6 +20,22 @@ pub struct Change<T: Args> {
     pub(super) of: T,
 }
 
+// The options of a command that removes something which can hold messages.
+#[derive(Args, Debug)]
+pub struct Removal<T: Args> {
+    /// Also delete the messages that a user's sessions, a sink or a source have not delivered.
+    #[arg(long)]
+    discard_records: bool,
+    #[command(flatten)]
+    pub(super) change: Change<T>,
+}
+
+impl<T: Args> Removal<T> {
+    pub(super) fn confirm(&self, path: String) -> String {
+        if self.discard_records { format!("{path}?discard_records=true") } else { path }
+    }
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct ManagementArguments {
     /// Any node's admin address. By default the context's, or http://127.0.0.1:8081.
@@ -300,7 +316,7 @@ pub enum UsersCommand {
     /// Remove a user; its connections are closed on all nodes.
     ///
     /// Its devices stay in their fleets and can raise alerts. To remove a whole device, use `rollcall devices decommission`.
-    Remove(Change<NamedArguments>),
+    Remove(Removal<NamedArguments>),
     /// Change a user's password. Viewers and operators may change their own.
     Password(UserPasswordArguments),
 }

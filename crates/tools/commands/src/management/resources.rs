@@ -2,7 +2,7 @@
 
 use super::{
     Api, Method,
-    arguments::{Change, ListArguments, ManagementArguments},
+    arguments::{Change, ListArguments, ManagementArguments, Removal},
     findings::{dry_run_delete, dry_run_put},
     json_file,
     received::Received,
@@ -32,7 +32,7 @@ pub enum ResourcesCommand {
     /// Create or replace a resource from a JSON file.
     Set(OfKind<Change<SetArguments>>),
     /// Remove a resource.
-    Remove(OfKind<Change<ResourceArguments>>),
+    Remove(OfKind<Removal<ResourceArguments>>),
 }
 
 // The subcommands of a kind that has its own command, such as `sinks`. A doc comment would replace that command's help.
@@ -43,7 +43,7 @@ pub enum KindCommand {
     /// Create or replace one from a JSON file.
     Set(Change<SetArguments>),
     /// Remove one.
-    Remove(Change<ResourceArguments>),
+    Remove(Removal<ResourceArguments>),
 }
 
 #[derive(Args, Debug)]
@@ -190,12 +190,13 @@ fn set(
     resource.print_result(kind, &stored.json, "stored")
 }
 
-fn remove(kind: &str, Change { of: arguments, dry_run }: &Change<ResourceArguments>) -> Result<(), Failure> {
+fn remove(kind: &str, removal: &Removal<ResourceArguments>) -> Result<(), Failure> {
+    let Change { of: arguments, dry_run } = &removal.change;
     let api = connect(kind, &arguments.api)?;
     if *dry_run {
         return dry_run_delete(&arguments.api, &arguments.path(kind));
     }
-    api.delete(&arguments.path(kind))?;
+    api.delete(&removal.confirm(arguments.path(kind)))?;
     arguments.print_result(kind, &json!({ "name": arguments.name, "deleted": true }), "deleted")
 }
 

@@ -3,7 +3,7 @@
 use super::{
     Api, Method,
     arguments::{
-        Change, NamedArguments, NewPasswordArguments, UserListArguments, UserPasswordArguments, UserRole,
+        Change, NamedArguments, NewPasswordArguments, Removal, UserListArguments, UserPasswordArguments, UserRole,
         UserSetArguments, UsersCommand,
     },
     findings::{dry_run_delete, dry_run_put},
@@ -37,8 +37,7 @@ pub fn run(command: &UsersCommand) -> Result<(), Failure> {
         UsersCommand::Show(arguments) => show(arguments),
         UsersCommand::Set(arguments) => set(arguments),
         UsersCommand::EndOverlap(arguments) => end_overlap(arguments),
-        UsersCommand::Remove(Change { of, dry_run: true }) => dry_run_delete(&of.api, &path(&of.name)),
-        UsersCommand::Remove(change) => remove(&change.of),
+        UsersCommand::Remove(removal) => remove(removal),
         UsersCommand::Password(arguments) => change_password(arguments),
     }
 }
@@ -233,9 +232,14 @@ fn read_only_line(input: impl Read) -> Result<String, String> {
     if line.contains(['\r', '\n']) { Err("it has more than one line".to_owned()) } else { Ok(line) }
 }
 
-fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
+fn remove(removal: &Removal<NamedArguments>) -> Result<(), Failure> {
+    let Change { of: arguments, dry_run } = &removal.change;
     let name = &arguments.name;
-    Api::new(&arguments.api)?.delete(&path(name))?;
+    if *dry_run {
+        return dry_run_delete(&arguments.api, &path(name));
+    }
+
+    Api::new(&arguments.api)?.delete(&removal.confirm(path(name)))?;
     let removed = json!({ "username": name, "removed": true });
     output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))
 }

@@ -65,7 +65,7 @@ pub(super) fn render(
         lines.push("queue_qos0 = true".to_owned());
     }
 
-    lines.push("\n[auth]\nfilter_at_delivery = true".to_owned());
+    lines.push("\n[auth]\nfilter_at_delivery = true\ndeny_action = \"ignore\"".to_owned());
     if listeners.anonymous {
         // Also on loopback: without the second key, the policies for all users would apply to anonymous clients.
         lines.push("anonymous = true\nanonymous_outside_loopback = true".to_owned());

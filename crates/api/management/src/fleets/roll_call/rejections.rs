@@ -105,6 +105,7 @@ fn reason(record: &RefusalRecord, of_login: LoginReason<'_>) -> String {
         "other_account" => "client id of another user",
         THROTTLED => "too many failed logins",
         "flapping" => "connects too often",
+        "session_storage_full" => "session storage full",
         "busy" | "memory" | "open_files" => "node overloaded",
         _ => return code.replace('_', " "),
     };

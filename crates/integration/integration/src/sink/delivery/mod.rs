@@ -205,6 +205,7 @@ impl<L: SinkLog> Delivery<L> {
 
     fn renderer(&self) -> Renderer {
         Renderer::new(self.log.origin(), &self.name, self.settings.clone(), &self.spool, self.clock.ages())
+            .with_via_key(self.log.via_key())
     }
 
     /// Starts again from the stored state like a new leader, but skips what is known to be delivered.

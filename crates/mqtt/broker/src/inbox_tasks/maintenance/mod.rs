@@ -1,7 +1,8 @@
 //! The periodic work of an inbox group's leader: it ends expired sessions, reports queue overflows and starts transfers
 //! of shared subscription backlogs. The next leader may safely repeat any of it.
 
-pub(crate) mod transfers;
+pub(crate) mod storage;
+mod transfers;
 
 use crate::{
     client_session::inbox_link::GroupLink,
@@ -32,6 +33,7 @@ const OVERFLOW_BATCH: usize = 512;
 enum TaskKind {
     Sessions,
     Transfers,
+    Storage,
 }
 
 /// The maintenance that is due in one inbox group.
@@ -90,6 +92,10 @@ impl GroupMaintainer {
                     let backlogs = self.shared_backlogs(link);
                     if !backlogs.is_empty() && busy.insert((link.id, TaskKind::Transfers)) {
                         running.push(self.move_backlogs(link, backlogs).map(|()| (link.id, TaskKind::Transfers)).boxed());
+                    }
+
+                    if let Some(view) = Self::storage_view(link) && busy.insert((link.id, TaskKind::Storage)) {
+                        running.push(Self::update_storage(link, view).map(|_| (link.id, TaskKind::Storage)).boxed());
                     }
                 },
             }

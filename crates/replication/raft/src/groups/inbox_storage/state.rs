@@ -72,6 +72,10 @@ impl ReplicatedState for Inboxes {
         &self.real_time
     }
 
+    fn spool_appends(&self) -> &[rollcall_inbox::SpoolAppend] {
+        self.state.spool_appends()
+    }
+
     fn apply(&mut self, index: LogIndex, command: Command) -> Vec<StepOutcome> {
         let outcomes = self.state.apply(index, &command);
         if let Some(files) = &self.spool_files {

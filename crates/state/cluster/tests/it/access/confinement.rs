@@ -151,8 +151,9 @@ fn an_upgrade_keeps_the_topics_of_client_ids_with_slashes_in_a_policy_that_serve
     let mut cluster = before_confinement(list("a a/${ClientId}/#; b id=${Username} b/${ClientId}; c c/#"));
     let access = |cluster: &Cluster| {
         let policies = cluster.state.compile_policies(Effect::Deny);
-        [("c1", "a/c1"), ("s/c1", "a/s/c1")]
-            .map(|(id, topic)| policies.decide(&AccessRequest { client_id: Some(id), ..request(Action::Pub, topic) }).allowed)
+        [("c1", "a/c1"), ("s/c1", "a/s/c1")].map(|(id, topic)| {
+            policies.decide(&AccessRequest { client_id: Some(id), ..request(Action::Pub, topic) }).allowed
+        })
     };
     assert_eq!(access(&cluster), [true, true]);
 
