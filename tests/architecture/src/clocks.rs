@@ -32,7 +32,7 @@ const ALLOWED: &[&str] = &[
     // They vary, align or order timestamps, and end nothing.
     "integration/integration/src/status_table/expected.rs",
     "node/operations/src/archive/mod.rs",
-    "node/serving/src/events/retained_wills.rs",
+    "node/serving/src/events/late_wills.rs",
     // Not part of a node.
     "tools/bench/",
     "tools/commands/",

@@ -15,6 +15,10 @@ const CANDIDATES_MAX: usize = 100;
 const WINDOW_BYTES: usize = 500_000;
 /// A failover, on a busy machine.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+/// A publisher whose acknowledgement takes this long waits for a full queue.
+const FULL_AFTER: Duration = Duration::from_secs(10);
+const FILLING_MESSAGE_BYTES: usize = 100_000;
+pub(crate) const SMALL_STORAGE_BYTES: u32 = 64 << 20;
 /// Longer than any cell.
 pub(crate) const LONG_EXPIRY_S: u32 = 3_600;
 
@@ -39,6 +43,33 @@ impl Backlog {
         }
 
         Backlog { ids, messages: 0 }
+    }
+
+    /// Publishes to one offline session until the cluster acknowledges no more, or until twice the storage is acknowledged.
+    pub(crate) fn fill_storage(cluster: &Cluster) -> Backlog {
+        let id = "abandoned";
+        subscribe_and_leave(cluster, 0, &session(id, LONG_EXPIRY_S), id);
+        let (mut publisher, _) = connect(cluster, 0, &user_connect(Version::V5, "backlog-publisher"));
+
+        let mut messages: u16 = 0;
+        while usize::from(messages) * FILLING_MESSAGE_BYTES < 2 * SMALL_STORAGE_BYTES as usize {
+            let mut payload = messages.to_be_bytes().to_vec();
+            payload.resize(FILLING_MESSAGE_BYTES, 0);
+            publisher.send_publish(id, &payload, 1, messages + 1).expect("the backlog is published");
+
+            match publisher.next(FULL_AFTER) {
+                Arrival::Packet(packet) => publisher.settle(&packet, &mut BTreeSet::from([messages + 1])),
+                Arrival::Silence => break,
+                other => panic!("the publisher of a full queue gets {other:?}"),
+            }
+            messages += 1;
+        }
+
+        assert!(
+            usize::from(messages) * FILLING_MESSAGE_BYTES > SMALL_STORAGE_BYTES as usize / 2,
+            "only {messages} fit"
+        );
+        Backlog { ids: vec![id.to_owned()], messages }
     }
 
     /// Queues more numbered messages of this size for each session.

@@ -56,6 +56,8 @@ pub enum Setting {
     Defaults,
     /// The default limits, and a large backlog for offline sessions.
     Backlog,
+    /// A small session storage, which an offline session fills.
+    FullStorage,
     /// Like `LongQueues`, with a rule that feeds a sink.
     Sink,
     /// Like `LongQueues`, and all clients use QUIC.
@@ -164,8 +166,12 @@ const fn with_backlog(name: &'static str, kind: Kind) -> Cell {
     Cell { name, kind, setting: Setting::Backlog }
 }
 
+const fn with_full_storage(name: &'static str, kind: Kind) -> Cell {
+    Cell { name, kind, setting: Setting::FullStorage }
+}
+
 /// All cells, those of the short run first.
-pub const CELLS: [Cell; 60] = [
+pub const CELLS: [Cell; 62] = [
     cell("kill-leader", Kind::Kill(Target::Leader)),
     cell("kill-all", Kind::KillAll),
     cell("pause-leader-2x", Kind::Pause(Target::Leader, 2.0)),
@@ -217,6 +223,8 @@ pub const CELLS: [Cell; 60] = [
     with_defaults("idle-kill-all", Kind::IdleThenKillAll),
     with_backlog("backlog-kill-all", Kind::KillAll),
     with_backlog("replace-two-disks", Kind::ReplaceTwoDisks(Target::InboxLeader)),
+    with_full_storage("full-storage-kill-leader", Kind::Kill(Target::InboxLeader)),
+    with_full_storage("full-storage-power-loss", Kind::PowerLoss),
     with_sink("sink-kill-leader", Kind::Kill(Target::InboxLeader)),
     with_sink("sink-isolate-leader", Kind::Isolate(Target::InboxLeader)),
     with_sink("sink-pause-leader", Kind::Pause(Target::InboxLeader, 2.0)),
@@ -265,6 +273,10 @@ impl Cell {
 
     /// Creates the offline sessions that the cell needs, with their messages.
     pub(crate) fn backlog(&self, cluster: &Cluster) -> Option<Backlog> {
+        if self.setting == Setting::FullStorage {
+            return Some(Backlog::fill_storage(cluster));
+        }
+
         let has_messages = self.setting == Setting::Backlog;
         let has_sessions = has_messages || matches!(self.kind, Kind::Lasting(..) | Kind::Degraded(..));
         let mut backlog = has_sessions.then(|| Backlog::subscribe(cluster, "backlog"))?;

@@ -32,7 +32,8 @@ const MUTANT_VARIABLE: &str = "ROLLCALL_MUTANT";
 /// The Debian packages of the tools.
 const PACKAGES: &str = "util-linux iproute2 nftables iptables strace e2fsprogs mount python3 libfaketime";
 /// The mutants, each with the cell that must catch it.
-const MUTANTS: [(&str, &str); 8] = [
+const MUTANTS: [(&str, &str); 9] = [
+    ("full_queue_drops", "full-storage-kill-leader"),
     ("cursor_before_sink_acknowledges", "sink-kill-leader"),
     ("local_reads", "isolate-follower"),
     ("no_sync", "power-loss"),

@@ -110,6 +110,10 @@ pub fn run(
                 ..Options::alone("measures recovery times")
             }
         }
+        Setting::FullStorage => Options {
+            limits: &[("inbox_bytes", crate::backlog::SMALL_STORAGE_BYTES)],
+            ..Options::alone("measures recovery times")
+        },
         Setting::Defaults | Setting::Backlog => {
             Options { messages_per_second: 0, ..Options::alone("measures recovery times") }
         }

@@ -81,7 +81,7 @@ pub struct SourceStatus {
     #[serde(default)]
     #[schema(required = true)]
     pub retrying: u64,
-    /// Dropped records for which the dead letters had no space.
+    /// Records that a release before 0.7.0 dropped, because the dead letters had no space.
     #[serde(default)]
     #[schema(required = true)]
     pub not_stored: u64,

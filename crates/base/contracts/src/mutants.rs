@@ -151,8 +151,12 @@ pub enum Mutant {
     PublishesNotCompleted,
     /// A sink's cursor advances before the target has acknowledged the records.
     CursorBeforeSinkAcknowledges,
-    /// An MQTT 3 message beyond a limit on retained messages is acknowledged and dropped, without a report.
+    /// A message beyond a limit on retained messages is acknowledged and dropped, without a report.
     RetainedLimitDropsMessage,
+    /// A full queue drops new messages although their publishers should wait.
+    FullQueueDrops,
+    /// A will is confirmed before the shared subscriptions have it.
+    WillConfirmedEarly,
     /// An inbox group reports one message too few whenever it drops some.
     DropNotReported,
     /// Followers and a replay of the log also report what an entry has dropped.
@@ -176,6 +180,7 @@ static PROCESS_MUTANT: std::sync::LazyLock<Option<Mutant>> =
         "vote_not_saved" => Some(Mutant::VoteNotSaved),
         "publish_acknowledged_before_commit" => Some(Mutant::PublishAcknowledgedBeforeCommit),
         "cursor_before_sink_acknowledges" => Some(Mutant::CursorBeforeSinkAcknowledges),
+        "full_queue_drops" => Some(Mutant::FullQueueDrops),
         _ => None,
     });
 

@@ -48,3 +48,5 @@ pub const DEPENDENT_TOKENS: u8 = 11;
 pub const WAITING_PUBLISHERS: u8 = 11;
 /// A backup includes the spools, and names the settings that its policies rely on.
 pub const SPOOL_BACKUPS: u8 = 11;
+/// A partition keeps each will until the shared subscriptions and the retained store have it.
+pub const OWED_WILLS: u8 = 11;

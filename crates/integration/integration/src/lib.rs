@@ -53,5 +53,5 @@ pub use clock::Clock;
 pub use egress::handle_egress_request;
 pub use shared::{CatchUp, Integration, IntegrationConfig};
 pub use sink::{Connectors, SinkLog, Straggler, deliver};
-pub use source::{Dispatched, SourceHost, consume, source_client_id};
+pub use source::{Dispatched, RetainedTopics, SourceHost, consume, source_client_id};
 pub use source_limits::SourceLimits;

@@ -94,6 +94,10 @@ impl Source for TrackedSource {
         report
     }
 
+    async fn find_cleared(&mut self, topics: &[String]) -> Result<Vec<String>, ConnectorError> {
+        self.inner.find_cleared(topics).await
+    }
+
     async fn receive(&mut self) -> Result<Vec<SourceRecord>, ConnectorError> {
         // A filter is stored before it is subscribed.
         if self.initial.is_none() {

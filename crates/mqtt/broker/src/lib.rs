@@ -136,7 +136,7 @@ pub use publish::{
     slow_subscribers::SlowSubscribers,
 };
 pub use reconcile::{ReconcileReport, Reconciler};
-pub use retained::{Retained, queued_wills::QueuedWills};
+pub use retained::Retained;
 pub use rollcall_export::ViaKey;
 pub use rollcall_resources::integration::TraceEvent;
 pub use session_events::{SessionEvents, event_message};

@@ -112,7 +112,7 @@ impl PeerServer {
                 encode(&PeerReply::None)
             }
             PeerRequest::StandbyWills(partition, request) => {
-                encode(&PeerReply::StandbyWills(self.wills.failover.handle(partition, &request)))
+                encode(&PeerReply::StandbyWills(self.wills.unowed.reply(partition, &request)))
             }
             PeerRequest::PrepareTakeover { client_id, claim, discard_backlog } => {
                 encode(&self.takeovers.prepare(&client_id, claim, discard_backlog).await)

@@ -6,7 +6,7 @@ use crate::{
     desired_state::{PauseReason, is_leaving},
     events::{
         feed_reader::FeedReader, feeds::EventFeeds, inbox_leaders::ingest_feeds, progress::EventDeliveryProgress,
-        retained_wills::repair_retained_wills,
+        will_sender::WillSenders,
     },
     reconcile::FeedHealth,
 };
@@ -73,6 +73,7 @@ pub struct Member {
     pub(crate) quota: Arc<dyn QuotaShare>,
     pub(crate) leases: LeaseManager,
     pub(crate) events: Arc<EventFeeds>,
+    pub(crate) will_senders: Arc<WillSenders>,
     pub(crate) feed_health: Arc<FeedHealth>,
     pub(crate) is_serving: AtomicBool,
     /// The error from the last attempt to open the listeners, if it failed.
@@ -94,6 +95,7 @@ impl Member {
         Arc::new(Member {
             leases: LeaseManager::new(Arc::clone(&replication), config.lease, config.rates, config.capacities),
             events: Arc::new(EventFeeds::new(Arc::clone(&broker), Arc::clone(replication.groups()), marks)),
+            will_senders: WillSenders::new(Arc::clone(&replication), Arc::clone(&broker), gate.clone()),
             feed_health: Arc::default(),
             is_serving: AtomicBool::new(false),
             listen_error: Mutex::default(),
@@ -126,9 +128,7 @@ impl Member {
         let broker = Arc::clone(&self.broker);
         tasks.spawn(ingest_feeds(replication, broker, Arc::clone(&self.events), stop.clone()));
 
-        let replication = Arc::clone(&self.replication);
-        let broker = Arc::clone(&self.broker);
-        tasks.spawn(repair_retained_wills(replication, broker, self.gate.clone(), stop.clone()));
+        tasks.spawn(Arc::clone(&self.will_senders).run(stop.clone()));
         tasks.spawn(activity::run(Arc::clone(&self.replication), Arc::clone(&self.broker), stop.clone()));
         tasks.spawn(run_broker_tasks(Arc::clone(&self.broker), self.config.sys_interval, stop.clone()));
 

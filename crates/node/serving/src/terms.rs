@@ -347,7 +347,7 @@ impl<'a> ServingLoop<'a> {
             return end;
         }
 
-        self.member.broker.wills.start_standby(owner.incarnation);
+        self.member.will_senders.start(owner);
         let opened = listeners.open().await;
         *unopened = if opened.is_ok() { 0 } else { *unopened + 1 };
         *self.member.listen_error.lock() = opened.clone().err();
@@ -484,6 +484,7 @@ impl<'a> ServingLoop<'a> {
 
     async fn end_term(&self, owner: Owner) {
         self.member.gate.end(owner.incarnation);
+        self.member.will_senders.abort();
         self.member.replication.inbox_routes().stop_serving();
         self.member.replication.retained().stop_serving().await;
         self.member.replication.inboxes().stop_serving().await;
@@ -529,7 +530,7 @@ impl<'a> ServingLoop<'a> {
             );
         }
 
-        self.member.broker.wills.stop_standby(owner.incarnation).await;
+        self.member.will_senders.finish().await;
 
         // Wait until the queued inbox operations are committed. Once the incarnation is retired, the inbox groups would
         // reject the clients' last acknowledgements.

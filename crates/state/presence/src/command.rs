@@ -1,7 +1,7 @@
 //! The commands in a partition's Raft log. These types are persisted: add variants and fields only at the end, and only
 //! with a new format version.
 
-use crate::WatchChange;
+use crate::{SenderReport, WatchChange};
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, ExpiryExtension, Incarnation, NodeId, OperationNumber, Owner,
     Protocol, Will,
@@ -83,13 +83,15 @@ pub enum Operation {
     AlwaysDeferrableClaim { details: Box<ClaimDetails>, exempt: Box<[Owner]> },
 }
 
-/// What an incarnation reports about the wills that its claims trigger. The epoch is that of the will's connection.
+/// What an incarnation reports about the wills that it publishes. The epoch is that of the will's connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum WillReport {
     /// The incarnation reports the wills of all its later claims. Nodes learn of a new format at different times.
     Enable,
     Published(ClientId, Epoch),
     Failed(ClientId, Epoch),
+    /// Concerns the wills that no claim has triggered. Since format version 11.
+    Sender(SenderReport),
 }
 
 impl Operation {
@@ -162,6 +164,8 @@ pub enum MaintenanceStep {
     AdoptInbox(Box<RestoredInbox>),
     /// Extends the sessions that have not expired yet. Since format version 10.
     ExtendSessions(ExpiryExtension),
+    /// Makes the partition keep its later wills as [`crate::OwedWills`]. Since format version 11.
+    KeepOwedWills,
 }
 
 /// A session that an inbox group has restored. This type is stored since format 9.

@@ -191,16 +191,19 @@ impl Feed {
         (epoch, owner): (Epoch, Owner),
         transition: Transition,
         facts: Option<ConnectionDetails>,
-    ) {
+    ) -> Arc<FeedEntry> {
         let position = match self.last {
             Some(last) if last.index >= index => {
                 FeedPosition { index: last.index, ordinal: last.ordinal.saturating_add(1) }
             }
             _ => FeedPosition { index, ordinal: 0 },
         };
+        let entry = Arc::new(FeedEntry { position, at, client_id, epoch, owner, transition, facts });
+
         self.last = Some(position);
-        self.entries.push(Arc::new(FeedEntry { position, at, client_id, epoch, owner, transition, facts }));
+        self.entries.push(entry.clone());
         self.evict_over_limit();
+        entry
     }
 
     /// Sets the entry limit and evicts the entries that exceed it.

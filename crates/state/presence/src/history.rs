@@ -36,7 +36,7 @@ pub struct PreviousWill {
     pub qos: QoS,
     /// The node that publishes the will, because its claim triggered it. `None` if each node delivers it from the feed.
     pub publisher: Option<NodeId>,
-    /// True if the will became due at most [`RECENT_WILL_MS`] before the claim.
+    /// True if the will became due at most [`RECENT_WILL_MS`] before the claim, or the shared subscriptions lack it.
     pub is_recent: bool,
 }
 

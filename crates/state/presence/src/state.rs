@@ -4,7 +4,7 @@
 //! [`PartitionState::apply`] in `transitions/mod.rs`, and the queries are in `query.rs`.
 
 use crate::{
-    ConnectionDetails, PartitionLimits, Record, TakeoverWills, Transition, Watches,
+    ConnectionDetails, OwedWills, PartitionLimits, Record, TakeoverWills, Transition, Watches,
     displaced::{RETENTION_MS, RevokedClaims, StoredRevocations},
     expiry_scan::ExpiryScan,
     history::WillIndex,
@@ -108,6 +108,16 @@ impl PartitionState {
     /// Replaces the unconfirmed wills with those from a snapshot.
     pub fn set_takeover_wills(&mut self, wills: TakeoverWills) {
         self.takeover_wills = wills;
+    }
+
+    #[must_use]
+    pub fn owed_wills(&self) -> &OwedWills {
+        &self.timeline.owed_wills
+    }
+
+    /// Replaces the owed wills with those from a snapshot.
+    pub fn set_owed_wills(&mut self, wills: OwedWills) {
+        self.timeline.owed_wills = wills;
     }
 
     /// Returns the revoked claims that a snapshot must store, because the feed may have evicted them.

@@ -87,6 +87,7 @@ impl TakeoverWills {
             }
             WillReport::Published(client_id, epoch) => ((client_id, epoch), true),
             WillReport::Failed(client_id, epoch) => ((client_id, epoch), false),
+            WillReport::Sender(_) => return false,
         };
         let Some(kept) = self.kept.get_mut(&key).filter(|kept| kept.publisher == publisher) else { return false };
 

@@ -1,7 +1,7 @@
 //! Tracks the log index and cluster time of the entry being applied, and stamps new feed entries with both.
 
 use crate::{
-    ConnectionDetails,
+    ConnectionDetails, OwedWills,
     feed::{Feed, Transition},
 };
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, LogIndex, NodeId, Owner};
@@ -31,6 +31,9 @@ pub(crate) struct Timeline {
     /// `None` between log entries, and without fleets.
     #[serde(skip)]
     pub(crate) observed: Option<Vec<ObservedTransition>>,
+    /// Snapshots store these in a separate section.
+    #[serde(skip)]
+    pub(crate) owed_wills: OwedWills,
 }
 
 /// A connect or disconnect in the log entry that is being applied.
@@ -47,7 +50,7 @@ pub struct ObservedTransition {
 impl Timeline {
     pub(crate) fn new(limits: PartitionLimits) -> Timeline {
         let feed = Feed::new(limits.feed_entries_max, limits.feed_age_ms_max);
-        Timeline { applied: LogIndex(0), time: ClusterTime(0), feed, observed: None }
+        Timeline { applied: LogIndex(0), time: ClusterTime(0), feed, observed: None, owed_wills: OwedWills::default() }
     }
 
     /// Advances to a log entry. An index or time lower than the last applied one is raised to that value.
@@ -72,7 +75,15 @@ impl Timeline {
             let details = details.clone();
             observed.push(ObservedTransition { client_id, epoch, owner, details, ended });
         }
-        self.feed.push(self.applied, self.time, client_id.clone(), (epoch, owner), transition, facts.cloned());
+
+        let is_will = transition.will().is_some();
+        let entry =
+            self.feed.push(self.applied, self.time, client_id.clone(), (epoch, owner), transition, facts.cloned());
+        if is_will {
+            self.owed_wills.add(&entry);
+        } else {
+            self.owed_wills.leave_to_successor(&entry);
+        }
     }
 
     pub(crate) fn record_alert(&mut self, client_id: &ClientId, content: Box<[u8]>) {

@@ -44,7 +44,6 @@ impl History {
         let origin = Origin::Will("device".into(), Epoch(epoch));
         let will = self.step().record(name.into(), origin, TOPIC, QoS::ExactlyOnce, None);
         will.retain = true;
-        will.replicas = vec![REPLICA];
     }
 
     fn subscribe(&mut self, filter: &str, is_persistent: bool) -> usize {
@@ -116,13 +115,12 @@ fn only_a_clean_member_may_lose_a_message_with_its_connection() {
 }
 
 #[test]
-fn a_share_is_owed_a_will_while_a_replica_survives() {
+fn a_share_is_owed_a_will_although_all_replicas_fail() {
     let mut history = History::default();
     history.subscribe(SHARE, true);
     history.will("offline", 1);
-    assert_eq!(history.violation(shares::check_complete), Some(shares::ARRIVES));
     history.fence_replica();
-    assert_eq!(history.violation(shares::check_complete), None);
+    assert_eq!(history.violation(shares::check_complete), Some(shares::ARRIVES));
 }
 
 #[test]

@@ -42,8 +42,6 @@ pub(super) struct Published {
     pub(super) is_reissued: bool,
     /// For the will of a takeover: the new connection, whose node publishes it.
     publisher: Option<Origin>,
-    /// For a will: the replicas of its partition that were serving when it became due.
-    pub(super) replicas: Vec<Owner>,
 }
 
 pub(super) struct Arrival {
@@ -86,7 +84,7 @@ pub(super) struct Ledger {
     pub(super) sessions: Vec<Session>,
     /// The epoch of each client's latest claim.
     pub(super) epochs: BTreeMap<String, Epoch>,
-    pub(super) alive: BTreeSet<Owner>,
+    alive: BTreeSet<Owner>,
     /// The times at which an incarnation ended, or was alive but not serving.
     pub(super) failures: Vec<Ms>,
     pub(super) deliveries: u64,
@@ -172,7 +170,6 @@ impl Ledger {
             is_resent: false,
             is_reissued: false,
             publisher: None,
-            replicas: Vec::new(),
         });
 
         &mut self.messages[number]
@@ -183,13 +180,7 @@ impl Ledger {
     }
 
     /// Records the will or the event of a committed feed entry. `next` is the entry after it.
-    pub(super) fn record_entry(
-        &mut self,
-        partition: PartitionId,
-        entry: &FeedEntry,
-        next: Option<&FeedEntry>,
-        replicas: Vec<Owner>,
-    ) {
+    pub(super) fn record_entry(&mut self, partition: PartitionId, entry: &FeedEntry, next: Option<&FeedEntry>) {
         if matches!(entry.transition, Transition::Connected) {
             self.epochs.insert(entry.client_id.as_str().to_owned(), entry.epoch);
         }
@@ -201,7 +192,6 @@ impl Ledger {
         if let Transition::WillReissued(will) = &entry.transition {
             let number = self.by_name[&*String::from_utf8_lossy(&will.message.payload)];
             self.messages[number].is_reissued = true;
-            self.messages[number].replicas = replicas;
             return;
         }
 
@@ -219,7 +209,6 @@ impl Ledger {
         let takeover = next.filter(|next| next.triggered_will(entry));
 
         recorded.retain = message.retain;
-        recorded.replicas = replicas;
         recorded.publisher = takeover.map(|next| Origin::Connection(client_id, next.epoch));
     }
 

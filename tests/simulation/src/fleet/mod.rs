@@ -149,9 +149,7 @@ impl Context {
             let recorded = self.recorded.entry(partition).or_default();
             let mut entries = self.judge.events.after(partition, *recorded).peekable();
             while let Some(entry) = entries.next() {
-                let replicas = alive().filter(|owner| cluster.replicas_of(partition).contains(&owner.node));
-                let serving = replicas.filter(|owner| self.world.nodes[&owner.node].serves()).collect();
-                self.ledger.record_entry(partition, entry, entries.peek().copied(), serving);
+                self.ledger.record_entry(partition, entry, entries.peek().copied());
                 *recorded = entry.position;
             }
         }

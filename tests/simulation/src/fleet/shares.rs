@@ -36,7 +36,7 @@ pub(super) fn check_complete(ledger: &Ledger) -> Verdict {
         let arrived: BTreeSet<_> =
             members.iter().flat_map(|one| &one.timeline.arrivals).map(|one| one.number).collect();
         for (number, message) in ledger.messages.iter().enumerate() {
-            if !arrived.contains(&number) && is_owed(ledger, &members, message) {
+            if !arrived.contains(&number) && is_owed(&members, message) {
                 return Err((ARRIVES, format!("no member of {share} receives {}", message.name)));
             }
         }
@@ -45,8 +45,8 @@ pub(super) fn check_complete(ledger: &Ledger) -> Verdict {
     Ok(())
 }
 
-fn is_owed(ledger: &Ledger, members: &[&Session], message: &Published) -> bool {
-    let is_kept_will = message.qos > QoS::AtMostOnce && message.replicas.iter().any(|one| ledger.alive.contains(one));
+fn is_owed(members: &[&Session], message: &Published) -> bool {
+    let is_kept_will = message.qos > QoS::AtMostOnce && message.is_will();
     let has_lasting_member = members
         .iter()
         .any(|one| one.is_subscribed && one.timeline.subscribed_at < message.at && one.matches(&message.topic));

@@ -244,9 +244,14 @@ impl Cluster {
     /// Kills the node if it runs, starts it, and waits until it is ready.
     #[track_caller]
     pub fn restart(&mut self, node: u64) {
-        self.kill(node);
-        self.world.start(node);
-        self.until("the restarted node is ready", |cluster| cluster.is_ready(node));
+        self.restart_together(&[node]);
+    }
+
+    #[track_caller]
+    pub fn restart_together(&mut self, nodes: &[u64]) {
+        nodes.iter().for_each(|node| self.kill(*node));
+        nodes.iter().for_each(|node| self.world.start(*node));
+        self.until("the restarted nodes are ready", |cluster| nodes.iter().all(|node| cluster.is_ready(*node)));
     }
 
     /// Restarts the node with a clock that is further ahead, and that runs at this rate in millionths.

@@ -373,7 +373,7 @@ impl From<PublishError> for Problem {
             PublishError::QueueFull => Problem::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 "queue_full",
-                "a subscriber's queue is full and limits.queue_full is \"reject\"; retry later",
+                "a subscriber's queue is full; retry later, and see `rollcall alarms` for the session",
             ),
             PublishError::NotServing => Problem::from(StatusError::NotReady),
             PublishError::Unavailable { may_have_happened } => Problem::not_applied(may_have_happened),

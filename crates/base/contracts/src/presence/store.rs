@@ -3,8 +3,8 @@
 use crate::CallError;
 use async_trait::async_trait;
 use rollcall_presence::{
-    ClaimDetails, ClaimHistory, ClientSummary, Location, ReissuedWill, ReplacedClaim, UnconfirmedWill, WatchChange,
-    WillReport,
+    ClaimDetails, ClaimHistory, ClientSummary, Location, OwedSelection, ReissuedWill, ReplacedClaim, UnconfirmedWill,
+    WatchChange, WillReport,
 };
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, NodeName, Owner,
@@ -53,9 +53,15 @@ pub trait PresenceStore: Send + Sync + 'static {
         false
     }
 
-    /// Reports on the will of a takeover, and retries until the incarnation ends. Returns true if the report is known
-    /// to have been applied before the will was reissued.
+    /// Reports on wills, and retries until the incarnation ends. Returns true if the report is known to have had an effect,
+    /// which for the will of a takeover means that it was not reissued.
     async fn report_will(&self, _partition: PartitionId, _incarnation: Incarnation, _report: WillReport) -> bool {
+        false
+    }
+
+    /// Waits until this node's replica of the partition owes none of these wills. Returns false if it has no replica.
+    /// The caller sets the timeout.
+    async fn wait_for_owed_wills(&self, _partition: PartitionId, _selection: OwedSelection) -> bool {
         false
     }
 

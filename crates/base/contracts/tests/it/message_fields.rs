@@ -2,7 +2,7 @@
 
 use rollcall_contracts::MessageFields;
 use rollcall_expression::Condition;
-use rollcall_types::{ClientId, ConditionId, Message, MessageProperties, QoS};
+use rollcall_types::{ClientId, Message, MessageProperties, QoS};
 use std::sync::Arc;
 
 const MANUAL: &str = include_str!("../../../../../docs/reference/expressions.md");

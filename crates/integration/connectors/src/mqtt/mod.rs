@@ -8,6 +8,7 @@ mod filter_history;
 mod loops;
 mod oversized;
 mod reason;
+mod retained_probe;
 mod shared;
 mod sink;
 mod source;

@@ -5,7 +5,7 @@ use super::{
     codec::{self, Delivery},
     connection::Peer,
     filter_history::FilterHistory,
-    reason,
+    reason, retained_probe,
     shared::{SUBSCRIBE_ID_MAX, SharedConnection, State},
 };
 use crate::context::Context;
@@ -251,6 +251,16 @@ impl Source for MqttSource {
                 return self.take_batch(&connection);
             }
         }
+    }
+
+    async fn find_cleared(&mut self, topics: &[String]) -> Result<Vec<String>, ConnectorError> {
+        // A broker that has lost the session has probably lost its retained messages too, and nobody cleared them.
+        let has_session = self.connection.as_ref().is_some_and(|connection| connection.peer.session_present);
+        if !has_session && !self.settings.clean_session {
+            return Ok(Vec::new());
+        }
+
+        retained_probe::find_cleared(&self.client, topics).await
     }
 
     async fn acknowledge(&mut self) -> Result<(), ConnectorError> {

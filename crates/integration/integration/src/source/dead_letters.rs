@@ -15,22 +15,26 @@ use tokio::time::sleep;
 /// A log entry or a read ends with the dead letter that reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// Returns once each letter is stored, or counted for lack of space. Retried letters already had their space.
-pub(super) async fn store(leader: &GroupLeader, source: &Arc<str>, mut letters: Vec<EncodedRecord>, is_retry: bool) {
-    let now = leader.node.replication.inboxes().record_time();
-    letters.iter_mut().for_each(|letter| stamp_record(letter, now));
-    append(leader, source, letters, is_retry).await;
+/// Returns true if the source must wait before it stores more. Its last batch may have exceeded the limit.
+pub(super) fn is_full(leader: &GroupLeader, source: &Arc<str>) -> bool {
+    let spools = [SpoolId::SourceDeadLetters(source.clone()), SpoolId::Source(source.clone())];
+    let used: u64 = spools.iter().map(|id| leader.spool(id).pending_bytes()).sum();
+
+    used >= leader.node.broker.exporter.source_limit().max(1)
 }
 
-async fn append(leader: &GroupLeader, source: &Arc<str>, letters: Vec<EncodedRecord>, is_retry: bool) {
-    let id = SpoolId::SourceDeadLetters(source.clone());
-    let queue = SpoolId::Source(source.clone());
+/// Returns once each letter is stored.
+pub(super) async fn store(leader: &GroupLeader, source: &Arc<str>, mut letters: Vec<EncodedRecord>) {
+    let now = leader.node.replication.inboxes().record_time();
+    letters.iter_mut().for_each(|letter| stamp_record(letter, now));
+    append(leader, source, letters).await;
+}
+
+async fn append(leader: &GroupLeader, source: &Arc<str>, letters: Vec<EncodedRecord>) {
+    let spool = SpoolId::SourceDeadLetters(source.clone());
     let mut letters = letters.into_iter();
     while !letters.as_slice().is_empty() {
-        let used = leader.spool(&id).pending_bytes() + leader.spool(&queue).pending_bytes();
-        let free = if is_retry { u64::MAX } else { leader.node.broker.exporter.source_limit().saturating_sub(used) };
-        let (records, dropped) = next_batch(&mut letters, free);
-        let change = SpoolChange::Append { spool: id.clone(), records, dropped };
+        let change = SpoolChange::Append { spool: spool.clone(), records: next_batch(&mut letters), dropped: 0 };
         while leader.try_change(change.clone()).await.is_none() {
             // Each attempt may store a copy, so none is made without a quorum.
             sleep(RETRY_DELAY).await;
@@ -39,26 +43,18 @@ async fn append(leader: &GroupLeader, source: &Arc<str>, letters: Vec<EncodedRec
     }
 }
 
-/// Returns the letters for one log entry, and the number of those that it skipped because they do not fit.
-fn next_batch(letters: impl Iterator<Item = EncodedRecord>, free_bytes: u64) -> (Vec<Arc<EncodedRecord>>, u64) {
+/// Returns the letters for one log entry.
+fn next_batch(letters: &mut impl Iterator<Item = EncodedRecord>) -> Vec<Arc<EncodedRecord>> {
     let mut batch = Vec::new();
-    let mut bytes = 0_u64;
-    let mut skipped = 0;
-    for letter in letters {
-        if bytes + letter.spool_bytes() > free_bytes {
-            skipped += 1;
-            continue;
-        }
-
+    let mut bytes = 0;
+    while bytes < BATCH_BYTES as u64
+        && let Some(letter) = letters.next()
+    {
         bytes += letter.spool_bytes();
         batch.push(Arc::new(letter));
-
-        if bytes >= BATCH_BYTES as u64 {
-            break;
-        }
     }
 
-    (batch, skipped)
+    batch
 }
 
 /// Presents the queued dead letters as an external system, so that they get the same pacing as other records.
@@ -129,7 +125,7 @@ impl Source for RetryQueue {
     }
 
     async fn acknowledge(&mut self) -> Result<(), ConnectorError> {
-        append(&self.leader, &self.source, std::mem::take(&mut self.kept), true).await;
+        append(&self.leader, &self.source, std::mem::take(&mut self.kept)).await;
         if let Some(advance) = self.unacknowledged.take() {
             self.leader.change(SpoolChange::Advance(advance)).await;
         }
@@ -142,11 +138,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_bounded_and_skips_only_the_letters_that_do_not_fit() {
-        let mut letters = [10, BATCH_BYTES, 40, 60, 40, 1].map(|bytes| EncodedRecord(vec![0; bytes])).into_iter();
-        for (free_bytes, expected) in [(u64::MAX, (2, 0)), (100, (2, 2)), (100, (0, 0))] {
-            let (batch, skipped) = next_batch(&mut letters, free_bytes);
-            assert_eq!((batch.len(), skipped), expected);
-        }
+    fn a_batch_ends_with_the_letter_that_reaches_its_size() {
+        let mut letters = [10, BATCH_BYTES, 40, 60, 1].map(|bytes| EncodedRecord(vec![0; bytes])).into_iter();
+
+        assert_eq!([(); 3].map(|()| next_batch(&mut letters).len()), [2, 3, 0]);
     }
 }

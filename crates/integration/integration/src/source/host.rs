@@ -5,7 +5,10 @@ use crate::{Clock, Integration, leader::GroupLeader, metrics, shared::CHECK_INTE
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_broker::{PublishProgress, SourceIdentity};
-use rollcall_contracts::{Account, InboxLog as _, Loss, LossReason, LossSubject, Role};
+use rollcall_contracts::{
+    Account, InboxLog as _, Loss, LossReason, LossSubject, RetainedCursor, RetainedOrigin, RetainedStore as _, Role,
+    TopicSelection,
+};
 use rollcall_inbox::{ClientBacklog, Health, Spool, SpoolChange, SpoolId};
 use rollcall_resources::integration::{CompiledSource, Source};
 use rollcall_session::{PublishOutcome, QueueLimits};
@@ -15,6 +18,10 @@ use tokio::time::{sleep, timeout};
 
 /// After this wait for quota, the loop gets control back to update the status.
 pub(crate) const QUOTA_TIMEOUT: Duration = Duration::from_secs(1);
+/// The other broker is asked about one page at a time, with a subscription for each topic.
+const RETAINED_PAGE_MAX: usize = 256;
+
+pub type RetainedTopics = (Vec<String>, Option<RetainedCursor>);
 
 /// A publish that no later one can overtake.
 pub enum Dispatched {
@@ -35,6 +42,11 @@ pub trait SourceHost: Send + Sync + 'static {
 
     /// Rejects a retried message with `RetainedLimit` unless `version` proves that its topic has no newer retained state.
     async fn publish(&self, message: &Arc<Message>, version: Option<RetainedVersion>) -> Dispatched;
+
+    /// Returns the topics in one page of the retained messages that this source has stored, and the next page's cursor.
+    async fn retained_topics(&self, _filter: &str, _from: Option<RetainedCursor>) -> Option<RetainedTopics> {
+        Some((Vec::new(), None))
+    }
 
     /// Begins a generation of the retained store. Returns `None` if that fails.
     async fn begin_generation(&self) -> Option<u64>;
@@ -64,7 +76,11 @@ pub trait SourceHost: Send + Sync + 'static {
     /// Reports records that are gone without a dead letter.
     fn record_lost(&self, _count: u64) {}
 
-    /// Returns once the records may be acknowledged. It never waits for space.
+    fn has_room_for_dead_letters(&self) -> bool {
+        true
+    }
+
+    /// Returns once the records may be acknowledged.
     async fn store_dead_letters(&self, letters: Vec<EncodedRecord>);
 }
 
@@ -158,6 +174,15 @@ impl SourceHost for LeaderHost {
         }
     }
 
+    async fn retained_topics(&self, filter: &str, from: Option<RetainedCursor>) -> Option<RetainedTopics> {
+        let store = self.leader.node.replication.retained();
+        let page = store.list(TopicSelection { filter, prefix: "" }, from, RETAINED_PAGE_MAX).await.ok()?;
+
+        let is_own = |origin: &RetainedOrigin| origin.client_id == self.identity.client_id.as_str();
+        let own = page.messages.into_iter().filter(|listed| listed.origin.as_ref().is_some_and(is_own));
+        Some((own.map(|listed| listed.message.topic).collect(), page.next))
+    }
+
     async fn begin_generation(&self) -> Option<u64> {
         let generation = self.leader.node.replication.retained().begin_generation().await?;
         // A successor may already have published later records.
@@ -209,6 +234,11 @@ impl SourceHost for LeaderHost {
     }
 
     async fn store_dead_letters(&self, letters: Vec<EncodedRecord>) {
-        dead_letters::store(&self.leader, &self.name, letters, self.is_retry()).await;
+        dead_letters::store(&self.leader, &self.name, letters).await;
+    }
+
+    fn has_room_for_dead_letters(&self) -> bool {
+        // Retried letters already had their space.
+        self.is_retry() || !dead_letters::is_full(&self.leader, &self.name)
     }
 }

@@ -3,11 +3,12 @@
 mod dead_letters;
 mod flow;
 mod host;
+mod retained_check;
 mod status;
 mod wait_budget;
 mod waits;
 
-pub use host::{Dispatched, SourceHost, client_id_of as source_client_id};
+pub use host::{Dispatched, RetainedTopics, SourceHost, client_id_of as source_client_id};
 pub(crate) use host::{QUOTA_TIMEOUT, group_of, run};
 
 use crate::{
@@ -17,6 +18,7 @@ use crate::{
 };
 use flow::SourceFlow;
 use futures_util::future::{Either, join_all, ready};
+use retained_check::RetainedCheck;
 use rollcall_inbox::{Health, counted_bytes};
 use rollcall_resources::integration::{
     CompiledSource, ConnectorError, POINT_TO_POINT_DROPPED, Source, SourceDeadLetter, SourceOptions, SourceRecord,
@@ -32,6 +34,8 @@ use waits::Waits;
 /// Replaces a connection that hangs. The connectors' own timeouts are shorter.
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 const NO_RESPONSE: &str = "the other system does not respond";
+const DEAD_LETTERS_FULL: &str =
+    "the dead letters are full; run `rollcall sources retry-dead-letters` or `rollcall sources remove-dead-letters`";
 pub(crate) const CLUSTER_UNAVAILABLE: &str = "cannot publish: the cluster is unavailable";
 
 struct Consumer {
@@ -120,12 +124,14 @@ impl Consumer {
     /// Returns `Ok` if the source should connect again with larger fetches.
     async fn use_connection(&mut self, mut source: Box<dyn Source>) -> Result<(), ConnectorError> {
         source.configure(SourceOptions { has_started: self.has_started, fetch_bytes_max: self.fetch_size.bytes });
+        let mut retained_check = RetainedCheck::new(&self.settings, &*self.host);
         loop {
             let started = Instant::now();
             let received = call(&*self.host, source.receive()).await;
             self.status.record_report(source.take_report());
-            let records = received.inspect_err(|_| self.fetch_size.record_failure(started.elapsed()))?;
+            let mut records = received.inspect_err(|_| self.fetch_size.record_failure(started.elapsed()))?;
             self.has_started = true;
+            records.extend(retained_check.next_clears(&self.settings, &*self.host, &mut *source, records.len()).await);
 
             if records.is_empty() {
                 self.status.publish_problem = None;
@@ -145,6 +151,8 @@ impl Consumer {
             self.status.store_counts().await;
 
             if !self.dead_letters.is_empty() {
+                self.wait_for_dead_letter_space().await;
+
                 let letters = self.dead_letters.drain(..).map(SourceDeadLetter::encode).collect();
                 let stored = self.host.store_dead_letters(letters);
                 report_if_stalled(&*self.host, CLUSTER_UNAVAILABLE, stored).await;
@@ -163,6 +171,17 @@ impl Consumer {
                 return Ok(());
             }
         }
+    }
+
+    /// The other system keeps the unacknowledged records meanwhile.
+    async fn wait_for_dead_letter_space(&mut self) {
+        while !self.host.has_room_for_dead_letters() {
+            self.status.publish_problem = Some(DEAD_LETTERS_FULL.to_owned());
+            self.status.store().await;
+            sleep(REPORT_INTERVAL).await;
+        }
+
+        self.status.publish_problem.take_if(|problem| problem == DEAD_LETTERS_FULL);
     }
 
     /// Returns the record too, because its publish may still be rejected.

@@ -272,6 +272,11 @@ pub trait Source: Send {
     /// without a record, but only if the connection works.
     async fn receive(&mut self) -> Result<Vec<SourceRecord>, ConnectorError>;
 
+    /// Returns those of the other system's topics that certainly have no retained message now.
+    async fn find_cleared(&mut self, _topics: &[String]) -> Result<Vec<String>, ConnectorError> {
+        Ok(Vec::new())
+    }
+
     /// Acknowledges all records that were received so far. Minutes may have passed since.
     async fn acknowledge(&mut self) -> Result<(), ConnectorError>;
 }

@@ -229,6 +229,27 @@ impl CompiledSource {
         Ok(Message { topic, payload, qos, retain: self.retain.unwrap_or(retain), properties })
     }
 
+    /// Returns the other broker's topic whose retained message this source copies to `topic`, if there is exactly one.
+    #[must_use]
+    pub fn origin_of_retained(&self, topic: &str) -> Option<String> {
+        let SourceTarget::Mqtt(mqtt) = &self.target else { return None };
+        let rendered = self.topic.render(|variable| Some(if *variable == Variable::Topic { topic } else { "" }));
+        if self.retain.is_some()
+            || !mqtt.fallback_urls.is_empty()
+            || rendered.as_deref() != Some(topic)
+            || self.topic.render(|_| Some("")).as_deref() != Some("")
+        {
+            return None;
+        }
+
+        let mut origins = mqtt.prefixes.origins_of(topic);
+        origins.retain(|origin| mqtt.filters.iter().any(|filter| filter_matches(filter, origin)));
+        origins.sort_unstable();
+        origins.dedup();
+
+        origins.pop().filter(|_| origins.is_empty())
+    }
+
     /// Returns true if the record's message has the retain flag.
     #[must_use]
     pub fn retains(&self, record: &SourceRecord) -> bool {

@@ -517,7 +517,11 @@ impl Publisher {
         failure: PublishOutcome,
     ) -> Result<(), PublishOutcome> {
         let is_routed_anyway = failure == PublishOutcome::RetainedLimit && !from.sees_rejection(message.qos);
-        if !is_routed_anyway || Mutant::RetainedLimitDropsMessage.is_on() {
+        if failure == PublishOutcome::RetainedLimit && Mutant::RetainedLimitDropsMessage.is_on() {
+            return Err(PublishOutcome::Accepted { matched: true });
+        }
+
+        if !is_routed_anyway {
             return Err(failure);
         }
 

@@ -8,7 +8,6 @@ pub(crate) mod delivery;
 pub(crate) mod in_flight;
 pub(crate) mod inbox_copy;
 mod peer_flush;
-pub(crate) mod queued_wills;
 
 use crate::{
     conditions::ConditionEvaluator,

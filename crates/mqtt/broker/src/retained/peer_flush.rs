@@ -10,12 +10,12 @@ use crate::{
         wire::{PeerReply, PeerRequest},
     },
     resources::Resources,
-    retained::queued_wills::QueuedWills,
     rounds::Rounds,
 };
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_contracts::{PresenceStore, SessionLinks};
+use rollcall_presence::{OwedSelection, WillRecipient};
 use rollcall_types::{FeedPosition, NodeId, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,7 +46,6 @@ struct Unconfirmed {
 pub(crate) struct PeerFlush {
     peers: PeerClient,
     store: Arc<dyn PresenceStore>,
-    pub(crate) queued_wills: QueuedWills,
     rounds: Rounds<()>,
     pub(crate) stall_reports: Rounds<()>,
     report_tasks: TaskTracker,
@@ -60,7 +59,6 @@ impl PeerFlush {
         PeerFlush {
             peers: resources.peer_client.clone(),
             store: resources.store.clone(),
-            queued_wills: QueuedWills::default(),
             rounds: Rounds::default(),
             stall_reports: Rounds::default(),
             report_tasks: TaskTracker::new(),
@@ -142,8 +140,21 @@ impl PeerFlush {
         self.rounds.after(outdated, flush_round).await;
     }
 
-    /// Each partition's leader must confirm its wills. The other replicas must reply or be fenced, because a previous
-    /// leader may still be committing some. This node's own queues need no flush: a read waits for them.
+    /// Waits until this node's replicas owe the store none of these wills, and returns their partitions.
+    pub(crate) async fn wait_for_own_replicas(&self, wills: &Positions) -> Vec<PartitionId> {
+        let mut confirmed = Vec::new();
+        for (partition, through) in wills {
+            let selection = OwedSelection::Through(WillRecipient::RetainedStore, *through);
+            if self.store.wait_for_owed_wills(*partition, selection).await {
+                confirmed.push(*partition);
+            }
+        }
+
+        confirmed
+    }
+
+    /// One replica of each partition must confirm its wills. The others must reply or be fenced, because before storage
+    /// format 11 only the node that stores a will knows of it. This node's own queues need no flush: a read waits for them.
     async fn flush(&self, links: &dyn SessionLinks, unconfirmed: &Unconfirmed) {
         let Unconfirmed { wills, stalls, .. } = unconfirmed;
         let replicas_of_wills =
@@ -170,7 +181,8 @@ impl PeerFlush {
                 }
             }
 
-            wills.retain(|partition, _| !self.queued_wills.is_complete(*partition));
+            let confirmed_here = self.wait_for_own_replicas(&wills).await;
+            wills.retain(|partition, _| !confirmed_here.contains(partition));
             nodes_to_ask.extend(replicas_of_wills(&wills));
 
             if nodes_to_ask.is_empty() {

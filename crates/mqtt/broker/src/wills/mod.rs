@@ -4,8 +4,8 @@
 //! |---|---|---|---|
 //! | sessions without an inbox | every node | [`Wills::deliver_due_once`] | `serving`: `events/feed_reader.rs` |
 //! | inboxes | each group's leader | [`Wills::message_for_inboxes`] | `serving`: `events/ingester.rs` |
-//! | shared subscriptions, `p2p` | one replica | [`Wills::deliver_due_on_replica`] | `serving`: `events/feed_reader.rs` |
-//! | the retained store | the partition's leader | `Wills::retain_due` | the same, and `events/retained_wills.rs` |
+//! | shared subscriptions, `p2p` | the partition's sender | [`Wills::send_to_shares`] | `serving`: `events/will_sender.rs` |
+//! | the retained store | the partition's sender | [`Wills::retain`] | `serving`: `events/will_sender.rs` |
 //! | all these, after a takeover | the new connection's node | [`Wills::publish_after_takeover`] | `serving`: `events/feed_reader.rs` |
 //! | sinks | one group's leader | [`Wills::message_if_authorized`] | `integration`: `feeds.rs` |
 //!
@@ -13,7 +13,6 @@
 
 pub(crate) mod barriers;
 pub(crate) mod catch_up;
-pub(crate) mod failover;
 mod guard;
 mod in_flight;
 mod inbox_catch_up;
@@ -23,8 +22,8 @@ pub(crate) mod permission;
 pub(crate) mod progress;
 pub(crate) mod reconnect;
 pub(crate) mod salvage;
-mod standby;
 mod takeover;
+mod unowed;
 mod watermark;
 
 use crate::{
@@ -42,32 +41,36 @@ use crate::{
     permissions::target_client,
     publish::Publisher,
     resources::Resources,
-    retained::{Retained, queued_wills::QueuedWills},
+    retained::Retained,
     sessions::claim_updates::ClaimTracker,
     subscriptions::Subscriptions,
     wills::{
         catch_up::FeedCatchUp,
-        failover::{DispatchGuard, WillFailover},
         in_flight::InFlightWills,
         new_routes::NewRoutes,
         pending::{IngestOffsets, PendingWills},
         progress::WillProgress,
         takeover::AwaitedReports,
+        unowed::UnowedWills,
     },
 };
 use rollcall_contracts::{
     Admission, FanOut, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, RetainedPublisher,
-    ScaleOut, UnservedGroup, WritePosition,
+    ScaleOut, UnservedGroup, WritePosition, mutants::Mutant,
 };
 use rollcall_inbox::{Publish, WILL_ID_TAG, counted_bytes, is_will_id};
 use rollcall_presence::FeedEntry;
 use rollcall_routing::{IgnoreConditions, hash_of_client};
-use rollcall_types::{ClientId, Destination, Epoch, Incarnation, Message, PartitionId, QoS};
+use rollcall_session::PublishOutcome;
+use rollcall_types::{ClientId, Destination, Epoch, Message, PartitionId, QoS};
 use std::{
     collections::{BTreeSet, HashSet},
     sync::Arc,
 };
-use tokio_util::task::TaskTracker;
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
 
 /// A will's id repeats only after 2^40 claims in one partition.
 const EPOCH_BITS: u32 = 40;
@@ -77,7 +80,7 @@ const EPOCH_BITS: u32 = 40;
 #[derive(Clone)]
 enum WillScope {
     NonShared,
-    Shared { _guard: Arc<DispatchGuard> },
+    Shared { _guard: Arc<DropGuard> },
     All,
 }
 
@@ -108,7 +111,7 @@ pub struct Wills {
     scale_out: Arc<ScaleOut>,
     pub(crate) catch_up: Arc<FeedCatchUp>,
     pub(crate) new_routes: Arc<NewRoutes>,
-    pub(crate) failover: Arc<WillFailover>,
+    pub(crate) unowed: UnowedWills,
 }
 
 impl Wills {
@@ -151,15 +154,10 @@ impl Wills {
             remote_takeovers: PendingWills::default(),
             pending: PendingWills::default(),
             catch_up,
-            failover: Arc::new(WillFailover::new(resources)),
+            unowed: UnowedWills::default(),
             progress,
             scale_out: scale_out.clone(),
         })
-    }
-
-    #[must_use]
-    pub fn queued_for_store(&self) -> &QueuedWills {
-        &self.retained.peer_flush.queued_wills
     }
 
     /// Builds the message with which an inbox group delivers a will to its non-shared subscribers.
@@ -202,57 +200,49 @@ impl Wills {
         self.deliver_to(client_id, message, id, if for_all { WillScope::All } else { WillScope::NonShared });
     }
 
-    /// Like [`Self::deliver_due_once`], but the partition's replicas agree on which of them dispatches a QoS 1 or 2
-    /// will to shared subscriptions. `term` is set on the leader. Only the leader that `has_appended` a QoS 0 will
-    /// dispatches it, because its successor cannot know whether it did.
-    pub fn deliver_due_on_replica(
+    /// Like [`Self::deliver_due_once`], on the leader that has appended the will. That node dispatches a QoS 0 will to the
+    /// shared subscriptions, because no other could know whether it did. It does all the work for a will that is not owed.
+    pub fn deliver_due_on_leader(
         self: &Arc<Self>,
         partition: PartitionId,
         entry: &FeedEntry,
         message: &Arc<Message>,
-        term: Option<u64>,
-        has_appended: bool,
+        is_owed: bool,
     ) {
-        let client_id = &entry.client_id;
-        let id = id_of(partition, entry);
-        let needs_one_sender =
-            || target_client(&message.topic).is_some() || self.may_match_shared(client_id, &message.topic);
-        let is_kept = message.qos > QoS::AtMostOnce && needs_one_sender() && {
-            let this = self.clone();
-            let owner = client_id.clone();
-            let will = message.clone();
-            let dispatch = move |guard: DispatchGuard| this.dispatch_shared(owner, will, id, guard);
-            self.failover.push((partition, entry), term, counted_bytes(message) as usize, Box::new(dispatch))
-        };
+        if is_owed {
+            let scope = if message.qos == QoS::AtMostOnce { WillScope::All } else { WillScope::NonShared };
+            self.deliver_to(&entry.client_id, message, id_of(partition, entry), scope);
+        } else {
+            self.unowed.record_sent(partition, entry.position);
+            self.deliver_due_once(partition, entry, message, true);
+        }
+    }
 
-        if term.is_some() {
-            self.retain_due(client_id, Some(entry.epoch), message);
+    /// Dispatches an owed will to the shared subscriptions and to its point-to-point recipient, and waits until they have
+    /// it. Like a publish, this first waits for the routes of the inbox groups.
+    pub async fn send_to_shares(self: &Arc<Self>, partition: PartitionId, entry: &FeedEntry, will: &Arc<Message>) {
+        // After a timeout, the members that are known get the will. A longer wait would delay reconnects.
+        if let Some(known) = self.peers.inbox_routes_pending() {
+            known.await;
         }
 
-        let is_sender = if message.qos == QoS::AtMostOnce { has_appended } else { term.is_some() && !is_kept };
-        self.deliver_to(client_id, message, id, if is_sender { WillScope::All } else { WillScope::NonShared });
+        if target_client(&will.topic).is_some() || self.may_match_shared(&entry.client_id, &will.topic) {
+            let done = CancellationToken::new();
+            let scope = WillScope::Shared { _guard: Arc::new(done.clone().drop_guard()) };
+            self.deliver_to(&entry.client_id, will, id_of(partition, entry), scope);
+
+            if !Mutant::WillConfirmedEarly.is_on() {
+                done.cancelled().await;
+            }
+        }
     }
 
-    /// Like a publish, this first waits for the routes of the inbox groups.
-    fn dispatch_shared(self: Arc<Self>, owner: ClientId, will: Arc<Message>, id: u64, guard: DispatchGuard) {
-        let scope = WillScope::Shared { _guard: Arc::new(guard) };
-        let Some(known) = self.peers.inbox_routes_pending() else { return self.deliver_to(&owner, &will, id, scope) };
-        self.publish_tasks.clone().spawn(async move {
-            // After a timeout, the members that are known get the will. A longer wait would delay reconnects.
-            known.await;
-            self.deliver_to(&owner, &will, id, scope);
-        });
-    }
+    /// Stores an owed will. Returns false if the store is unavailable.
+    pub async fn retain(&self, entry: &FeedEntry, will: &Arc<Message>) -> bool {
+        let position = Some(WritePosition::of_will(entry.epoch));
+        let from = RetainedPublisher { client_id: entry.client_id.as_str(), position };
 
-    /// Lets this node dispatch wills as a follower. Its replicas must have caught up, and its peers must know its lease.
-    pub fn start_standby(&self, incarnation: Incarnation) {
-        self.failover.start(incarnation);
-        self.queued_for_store().serving_started.notify_waiters();
-    }
-
-    /// Leaves further wills to the other replicas, and reports the dispatched ones so that they are not repeated.
-    pub async fn stop_standby(&self, incarnation: Incarnation) {
-        self.failover.stop(incarnation).await;
+        matches!(self.retained.store_message(will, from).await, Ok(()) | Err(PublishOutcome::RetainedLimit))
     }
 
     fn may_match_shared(&self, client_id: &ClientId, topic: &str) -> bool {
@@ -265,8 +255,8 @@ impl Wills {
 
     fn retain_due(&self, client_id: &ClientId, epoch: Option<Epoch>, message: &Arc<Message>) {
         let from = RetainedPublisher { client_id: client_id.as_str(), position: epoch.map(WritePosition::of_will) };
-        if message.retain && !self.retained.store_in_background(message, from) {
-            self.queued_for_store().record_rejected();
+        if message.retain {
+            self.retained.store_in_background(message, from);
         }
     }
 

@@ -28,8 +28,8 @@ use crate::{
 };
 use futures_util::future::{BoxFuture, join_all};
 use rollcall_contracts::{ClaimGranted, WillGuard, WillRecipients, mutants::Mutant};
-use rollcall_presence::{ClaimHistory, FeedEntry, PreviousWill};
-use rollcall_types::{ClientId, Epoch, FeedPosition, Message, NodeId, PartitionId, QoS, Will};
+use rollcall_presence::{ClaimHistory, FeedEntry, OwedSelection, PreviousWill, WillRecipient};
+use rollcall_types::{ClientId, Epoch, FeedPosition, Message, NodeId, PartitionId, QoS, Will, partition_of};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -188,9 +188,9 @@ impl Wills {
         let flushed = async {
             self.progress.wait_for_local(partition, through).await;
 
-            // Wait until some replica has dispatched the partition's wills to the shared subscriptions, and then for
-            // the wills that this node is publishing in the background.
-            self.failover.wait_for_partition(partition).await;
+            // Wait until the shared subscriptions have the partition's wills, and then for the wills that this node is
+            // publishing in the background.
+            self.store.wait_for_owed_wills(partition, OwedSelection::Through(WillRecipient::Shares, through)).await;
             self.in_flight.wait_for_all().await;
             let all_topics = None;
             self.retained.flush(all_topics).await;
@@ -202,17 +202,10 @@ impl Wills {
     /// Returns the partitions for which this node can confirm that, or `None` on timeout.
     pub(crate) async fn flush_retained(&self, wills: BTreeMap<PartitionId, FeedPosition>) -> Option<Vec<PartitionId>> {
         let flushed = async {
-            let mut complete = Vec::new();
-            for (partition, through) in wills {
-                // A partition is complete if this node leads it and has queued all its retained wills for the store.
-                if self.queued_for_store().is_complete(partition) {
-                    self.progress.wait_for_local(partition, through).await;
-                    complete.push(partition);
-                }
+            let complete = self.retained.peer_flush.wait_for_own_replicas(&wills).await;
+            for (partition, through) in wills.into_iter().filter(|(partition, _)| complete.contains(partition)) {
+                self.progress.wait_for_local(partition, through).await;
             }
-
-            // During the waits, this node may have lost the leadership, or the store's queue may have rejected a will.
-            complete.retain(|partition| self.queued_for_store().is_complete(*partition));
 
             let all_topics = None;
             self.retained.flush(all_topics).await;
@@ -234,13 +227,18 @@ impl Wills {
         let flushed = async {
             self.progress.wait_for_local(partition, through).await;
 
-            // Wait until some replica has dispatched the client's wills to the shared subscriptions, and then for those
-            // that this node is publishing in the background.
-            self.failover.wait_for_client(client_id).await;
-            self.in_flight.wait_for(client_id).await;
+            self.wait_until_dispatched(client_id).await;
             self.retained.flush(Some(topic)).await;
         };
         timeout(SINGLE_FLUSH_TIMEOUT, flushed).await.is_ok()
+    }
+
+    /// Waits until the shared subscriptions have the client's wills, if this node has a replica of its partition. Then
+    /// waits for those that this node is publishing in the background.
+    async fn wait_until_dispatched(&self, client_id: &ClientId) {
+        let partition = partition_of(client_id.as_str(), self.store.partition_count());
+        self.store.wait_for_owed_wills(partition, OwedSelection::OfClient(client_id.clone())).await;
+        self.in_flight.wait_for(client_id).await;
     }
 
     /// Delays the CONNACK until the wills of the client's previous connections are published, for at most
@@ -380,11 +378,7 @@ impl Wills {
             self.wait_for_unlisted(wills, reported.partition, position).await;
         }
 
-        // Wait for the client's wills that this node is still processing. `failover` holds a will on each replica of
-        // the partition until one replica has dispatched it to the shared subscriptions. `in_flight` has the wills that
-        // this node is publishing in the background.
-        self.failover.wait_for_client(client_id).await;
-        self.in_flight.wait_for(client_id).await;
+        self.wait_until_dispatched(client_id).await;
 
         // The wills have now been dispatched to the shared subscriptions, so a marker can follow them to the members.
         for will in &history.wills {
@@ -423,8 +417,7 @@ impl Wills {
             _ if Mutant::WillPublisherNotFlushed.is_on() => Vec::new(),
             // After a takeover, one node publishes the will to all subscribers.
             Some(publisher) => vec![publisher],
-            // The partition's replicas may still be processing a recent will: the leader retains it, and one replica
-            // dispatches it to the shared subscriptions.
+            // The partition's replicas know whether the shared subscriptions have a recent will.
             None if will.is_recent => self.store.replicas_of(partition),
             None => Vec::new(),
         };
@@ -454,10 +447,7 @@ impl Wills {
         let may_have_inbox = true;
         self.wait_for_inboxes(client_id, will, may_have_inbox).await;
 
-        // Wait until some replica has dispatched the client's wills to the shared subscriptions, and then for those
-        // that this node is publishing in the background.
-        self.failover.wait_for_client(client_id).await;
-        self.in_flight.wait_for(client_id).await;
+        self.wait_until_dispatched(client_id).await;
 
         // The will has now been dispatched to the shared subscriptions, so a marker can follow it to the members.
         self.send_marker_to_members(client_id, &will.topic, will.qos).await;
@@ -496,11 +486,7 @@ impl Wills {
             self.wait_for_inboxes(client_id, will, may_have_inbox).await;
         }
 
-        // Wait for the client's wills that this node is still processing. `failover` holds a will on each replica of
-        // the partition until one replica has dispatched it to the shared subscriptions. `in_flight` has the wills that
-        // this node is publishing in the background.
-        self.failover.wait_for_client(client_id).await;
-        self.in_flight.wait_for(client_id).await;
+        self.wait_until_dispatched(client_id).await;
 
         // The wills have now been dispatched to the shared subscriptions, so a marker can follow them to the members.
         for will in takeover_will.into_iter().chain(other_will) {

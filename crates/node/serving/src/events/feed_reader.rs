@@ -72,21 +72,16 @@ impl FeedReader {
             (_, None) => {}
             (Some(_), Some(message)) => self.broker.wills.record_remote_takeover(partition, entry, &message),
             (None, Some(message)) => {
-                if !leader {
-                    self.broker.wills.queued_for_store().record_incomplete(partition);
-                }
-
                 self.broker.wills.record_due(partition, entry, &message);
 
-                // Only the partition leader stores a retained will. `retained_wills.rs` covers a leader change.
-                let is_replica = leader || self.groups.readable_replica_of(partition).is_some();
-                if is_replica {
-                    let has_appended = term
-                        .zip(self.groups.replica_of(partition))
-                        .is_some_and(|(term, hosted)| hosted.replica().is_in_term(entry.position.index, term));
-                    self.broker.wills.deliver_due_on_replica(partition, entry, &message, term, has_appended);
+                let appended_here = term
+                    .zip(self.groups.replica_of(partition))
+                    .filter(|(term, hosted)| hosted.replica().is_in_term(entry.position.index, *term));
+                if let Some((_, hosted)) = appended_here {
+                    let is_owed = hosted.replica().read().state.presence.owed_wills().covers(entry.position);
+                    self.broker.wills.deliver_due_on_leader(partition, entry, &message, is_owed);
                 } else {
-                    self.broker.wills.deliver_due_once(partition, entry, &message, leader);
+                    self.broker.wills.deliver_due_once(partition, entry, &message, false);
                 }
 
                 if leader && Mutant::WillFiredByLeaderToo.is_on() {

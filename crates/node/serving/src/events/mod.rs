@@ -5,5 +5,6 @@ pub(crate) mod feeds;
 pub(crate) mod inbox_leaders;
 mod ingest_batch;
 mod ingester;
+mod late_wills;
 pub(crate) mod progress;
-pub(crate) mod retained_wills;
+pub(crate) mod will_sender;

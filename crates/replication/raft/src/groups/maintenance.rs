@@ -19,7 +19,7 @@ use rollcall_cluster::ClusterState;
 use rollcall_contracts::mutants::Mutant;
 use rollcall_presence::{MaintenanceStep, PartitionState};
 use rollcall_storage::next_tick;
-use rollcall_types::{ClusterTime, GroupId, Owner};
+use rollcall_types::{ClusterTime, GroupId, Owner, formats};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -122,6 +122,10 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<HostedPartition>, metri
             // cause.
             let bound = feed_limit_step(&applied.state.presence, &fences, groups.config().feed_entries_max, now);
             let mut steps: Vec<MaintenanceStep> = bound.into_iter().chain(fences).collect();
+            if !applied.state.presence.owed_wills().is_active() && groups.can_write_format(formats::OWED_WILLS) {
+                steps.push(MaintenanceStep::KeepOwedWills);
+            }
+
             steps.extend(due_steps(&applied.state.presence, now, keep_ms, are_wills_deferred(&groups, now)));
 
             // Any log entry, even an empty one, removes expired retained messages.

@@ -11,7 +11,7 @@ use crate::{
 };
 use futures_util::future::{join_all, join4};
 use rollcall_cluster::Resources;
-use rollcall_contracts::WhenWoken;
+use rollcall_contracts::{WhenWoken, mutants::Mutant};
 use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, SharedStorage, USER_LIMITS_KIND};
 use rollcall_types::{InboxGroup, QueuePolicy, formats};
 use std::{ops::RangeInclusive, sync::Arc};
@@ -133,6 +133,7 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
 
         // The previous release does not know `Wait`. With `Reject`, its full queues at least keep more messages.
         let policy = if policy == QueuePolicy::Wait && !has_format_11 { QueuePolicy::Reject } else { policy };
+        let policy = if Mutant::FullQueueDrops.is_on() { QueuePolicy::DropNewest } else { policy };
         if state.policy() != Some(policy) {
             steps.push(InboxMaintenance::SetPolicy(policy));
         }

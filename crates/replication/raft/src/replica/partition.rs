@@ -15,8 +15,8 @@ use crate::{
 use rollcall_fleets::{FleetCommand, FleetOutcome, FleetState, RuleExtensions};
 use rollcall_identities::{IdentityCommand, IdentityOutcome, IdentityState};
 use rollcall_presence::{
-    Outcome, PartitionCommand, PartitionLimits, PartitionState, SessionEpochs, StoredRevocations, TakeoverWills,
-    Watches,
+    Outcome, OwedWills, PartitionCommand, PartitionLimits, PartitionState, SessionEpochs, StoredRevocations,
+    TakeoverWills, Watches,
 };
 use rollcall_retained::{RecentWriters, RetainedCommand, RetainedOutcome, RetainedState, TopicVersions};
 use rollcall_types::{ClusterTime, LogIndex, PartitionId, RealTime};
@@ -52,6 +52,7 @@ enum Section<'a> {
     RetainedWriters(Cow<'a, RecentWriters>),
     /// Follows `Fleets`.
     AlertRules(RuleExtensions<'a>),
+    OwedWills(Box<Cow<'a, OwedWills>>),
 }
 
 /// One log entry of a partition.
@@ -196,6 +197,10 @@ impl ReplicatedState for Partition {
 
         sections.extend(self.fleets.extensions().map(Section::AlertRules));
 
+        if self.presence.owed_wills().is_active() {
+            sections.push(Section::OwedWills(Box::new(Cow::Borrowed(self.presence.owed_wills()))));
+        }
+
         stream::write_as(output, PARTITION_FORMAT_VERSION, &(whole, self.presence.session_epochs(), sections))
     }
 
@@ -228,6 +233,7 @@ impl ReplicatedState for Partition {
                 Section::Revocations(stored) => partition.presence.set_revocations(stored),
                 Section::Fleets(fleets) => partition.fleets = Cow::into_owned(*fleets),
                 Section::AlertRules(extensions) => partition.fleets.set_extensions(extensions),
+                Section::OwedWills(wills) => partition.presence.set_owed_wills(Cow::into_owned(*wills)),
                 Section::TakeoverWills(wills) => partition.presence.set_takeover_wills(Cow::into_owned(*wills)),
             }
         }

@@ -1,11 +1,13 @@
 //! Estimates the encoded size of operations, accurately enough to limit the size of batches and log entries.
 
-use rollcall_presence::{ClaimDetails, Operation, WatchChange, WillReport};
+use rollcall_presence::{ClaimDetails, Operation, SenderReport, WatchChange, WillReport};
 use rollcall_retained::RetainedOperation;
 use rollcall_types::{Message, Will};
 
 /// The size of an operation's numbers, lengths and tags, excluding its strings and payloads.
 const FIXED_BYTES: usize = 64;
+/// A recipient and a feed position.
+const SENT_WILL_BYTES: usize = 16;
 
 /// Returns an upper bound on the operation's encoded size, accurate to a few bytes per field.
 pub(crate) fn operation_bytes(operation: &Operation) -> usize {
@@ -18,7 +20,10 @@ pub(crate) fn operation_bytes(operation: &Operation) -> usize {
         | Operation::ClaimWithHistory { details, .. } => claim_bytes(details),
         Operation::DeferrableClaimExcept { details, exempt, .. }
         | Operation::AlwaysDeferrableClaim { details, exempt } => claim_bytes(details) + exempt.len() * FIXED_BYTES,
-        Operation::ReportWill(WillReport::Enable) => FIXED_BYTES,
+        Operation::ReportWill(WillReport::Sender(SenderReport::Sent(wills))) => {
+            FIXED_BYTES + wills.len() * SENT_WILL_BYTES
+        }
+        Operation::ReportWill(WillReport::Enable | WillReport::Sender(_)) => FIXED_BYTES,
         Operation::Release { client_id, .. }
         | Operation::ReportWill(WillReport::Published(client_id, _) | WillReport::Failed(client_id, _))
         | Operation::Kick { client_id, .. }

@@ -28,7 +28,8 @@ use rollcall_contracts::{
     RoutePropagation, StatusError, StatusQuery, StatusReceiver, trace,
 };
 use rollcall_presence::{
-    ClaimDetails, ClientSummary, Location, Operation, ReissuedWill, ReplacedClaim, WatchChange, WillReport,
+    ClaimDetails, ClientSummary, Location, Operation, OwedSelection, ReissuedWill, ReplacedClaim, WatchChange,
+    WillReport,
 };
 use rollcall_types::{
     ClientId, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId, Will,
@@ -324,6 +325,26 @@ impl PresenceStore for PresenceClient {
 
         let Some(outcome) = serving.stop.run_until_cancelled(outcome).await else { return false };
         matches!(outcome, Ok(Ok(true)))
+    }
+
+    async fn wait_for_owed_wills(&self, partition: PartitionId, selection: OwedSelection) -> bool {
+        while let Some(hosted) = self.groups.readable_replica_of(partition) {
+            let mut changes = hosted.replica().watch();
+            let is_done = {
+                let presence = &hosted.replica().read().state.presence;
+                let is_behind =
+                    matches!(selection, OwedSelection::Through(_, at) if presence.applied_index() < at.index);
+                !is_behind && !presence.owed_wills().has_any(&selection)
+            };
+            if is_done {
+                return true;
+            }
+
+            // A replica that has moved away changes no more.
+            let _ = tokio::time::timeout(crate::config::MAINTENANCE_INTERVAL, changes.changed()).await;
+        }
+
+        false
     }
 
     async fn reissued_wills(&self, client_id: ClientId, claim: Epoch) -> Option<Vec<ReissuedWill>> {

@@ -21,6 +21,7 @@ mod sessions;
 mod shared;
 mod source_state;
 mod spools;
+mod storage;
 mod stored;
 mod suspensions;
 mod transfers;

@@ -10,7 +10,7 @@
 
 use crate::{
     Claim, ClaimDetails, ClaimHistory, ClaimKind, ConnectionDetails, Offline, Outcome, PartitionState, Record, Refusal,
-    ReplacedClaim, Transition, record::takeover_reason, transitions::disconnect::Successor,
+    ReplacedClaim, Transition, WillRecipient, record::takeover_reason, transitions::disconnect::Successor,
 };
 use rollcall_types::{ClientId, Epoch, OperationNumber, Owner};
 
@@ -211,7 +211,10 @@ impl PartitionState {
         let mut revoked = self.ended_by_others.recent_at(client_id, claimed_at);
         revoked.retain(|claim| !self.is_fenced(claim.owner));
 
-        let (wills, unlisted_through) = self.due_wills.lookup(&self.timeline.feed, client_id, claimed_at);
+        let (mut wills, unlisted_through) = self.due_wills.lookup(&self.timeline.feed, client_id, claimed_at);
+        for will in &mut wills {
+            will.is_recent |= self.timeline.owed_wills.get(WillRecipient::Shares, will.position).is_some();
+        }
 
         // `wills` may lack entries up to the feed position `unlisted_through`, for example after a burst of connects
         // has overflowed the feed. The recipients of the missing wills are unknown, so the new connection must wait

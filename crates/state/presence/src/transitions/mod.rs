@@ -11,7 +11,7 @@ pub(crate) mod restore;
 
 use crate::{
     Batch, Claim, MaintenanceStep, ObservedTransition, Operation, Outcome, PartitionCommand, PartitionState, Record,
-    Refusal,
+    Refusal, WillReport,
     records::Records,
     transitions::disconnect::{DisconnectContext, Successor},
 };
@@ -53,6 +53,7 @@ impl PartitionState {
                 MaintenanceStep::RealTime { ahead_ms } => self.real_time.record_offset(self.timeline.time, ahead_ms),
                 MaintenanceStep::AdoptInbox(inbox) => self.adopt_inbox(*inbox),
                 MaintenanceStep::ExtendSessions(extension) => self.extend_sessions(extension),
+                MaintenanceStep::KeepOwedWills => self.timeline.owed_wills.activate(self.timeline.applied),
             }
         }
 
@@ -91,6 +92,9 @@ impl PartitionState {
     /// Applies an operation that has the next expected sequence number.
     fn apply_operation(&mut self, owner: Owner, number: OperationNumber, operation: Operation) -> Outcome {
         match operation {
+            Operation::ReportWill(WillReport::Sender(report)) => {
+                changed_if(self.timeline.owed_wills.apply(owner, report))
+            }
             Operation::ReportWill(report) => changed_if(self.takeover_wills.apply(owner, report)),
             Operation::ChangeWillOwner { client_id, epoch, will_owner } => {
                 match self.records.get_mut(client_id.as_str()) {
@@ -216,10 +220,12 @@ impl PartitionState {
         // Every operation of a fenced incarnation is rejected, so its sequence numbers are no longer needed.
         self.numbers.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
         self.watches.by_watcher.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
-        self.takeover_wills.fence(|owner| owner.node == node && owner.incarnation <= up_to);
 
-        let is_lost =
-            |record: &Record| record.online() && record.owner.node == node && record.owner.incarnation <= up_to;
+        let is_fenced = |owner: Owner| owner.node == node && owner.incarnation <= up_to;
+        self.takeover_wills.fence(is_fenced);
+        self.timeline.owed_wills.fence(is_fenced);
+
+        let is_lost = |record: &Record| record.online() && is_fenced(record.owner);
         let (records, mut disconnect_context) = self.split_for_disconnect();
         records.for_each_selected_mut(is_lost, |client_id, record| {
             disconnect_context.end_claim(client_id, record, DisconnectReason::NodeLost, Successor::NoneAfterNodeLoss);

@@ -114,13 +114,15 @@ impl PartitionState {
             self.fence(node, Incarnation(u64::MAX));
         }
 
-        let PartitionState { last_epoch, records, mut wills, takeover_wills, .. } = self;
+        let PartitionState { last_epoch, records, mut wills, takeover_wills, timeline, .. } = self;
         let clients = records.into_entries().map(move |(client_id, mut record)| {
             let scheduled = record.will_due().and_then(|due| wills.take(due, record.epoch));
 
             // A record has one scheduled will, so the client's latest will stands for the earlier ones.
             let unconfirmed = takeover_wills.kept_of(&client_id).next_back().map(|(_, kept)| kept.will.clone());
-            let will = scheduled.map(|scheduled| scheduled.will).or(unconfirmed);
+            let owed = timeline.owed_wills.newest_of(&client_id).filter(|entry| entry.epoch == record.epoch);
+            let owed = owed.and_then(|entry| entry.transition.will()).cloned().map(Box::new);
+            let will = scheduled.map(|scheduled| scheduled.will).or(owed).or(unconfirmed);
             record.session = Epoch(0);
 
             if let Presence::Offline { at, will_due, .. } = &mut record.presence {

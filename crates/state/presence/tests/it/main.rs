@@ -12,6 +12,7 @@ mod last_transitions;
 mod memory;
 mod naive;
 mod notation;
+mod owed_wills;
 mod pages;
 mod properties;
 mod restoring;

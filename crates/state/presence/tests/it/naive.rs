@@ -56,6 +56,7 @@ impl Naive {
                 MaintenanceStep::BoundFeed { .. }
                 | MaintenanceStep::RealTime { .. }
                 | MaintenanceStep::AdoptInbox(_) => {}
+                MaintenanceStep::KeepOwedWills => unreachable!("the model has no owed wills"),
                 MaintenanceStep::ExtendSessions(_) => unreachable!("the model extends no sessions"),
             }
         }

@@ -114,6 +114,7 @@ fn format_1_housekeeping_encoding_is_stable() {
         MaintenanceStep::BoundFeed { .. }
         | MaintenanceStep::RealTime { .. }
         | MaintenanceStep::AdoptInbox(_)
+        | MaintenanceStep::KeepOwedWills
         | MaintenanceStep::ExtendSessions(_) => "not of format 1",
     });
 }

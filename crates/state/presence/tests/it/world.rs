@@ -22,7 +22,10 @@ impl World {
     }
 
     pub(crate) fn limited(limits: PartitionLimits) -> World {
-        let state = PartitionState::new(PartitionId(0), limits);
+        World::of(PartitionState::new(PartitionId(0), limits))
+    }
+
+    pub(crate) fn of(state: PartitionState) -> World {
         World { watch: InvariantCheckpoint::new(&state), state, now: 0 }
     }
 
@@ -74,6 +77,7 @@ pub(crate) fn round_trip(state: &PartitionState) -> PartitionState {
 
     restored.set_watches(state.watches().clone());
     restored.set_takeover_wills(state.takeover_wills().clone());
+    restored.set_owed_wills(state.owed_wills().clone());
     restored
 }
 

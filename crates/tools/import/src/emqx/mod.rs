@@ -17,6 +17,10 @@ use std::{collections::BTreeSet, path::Path};
 
 const POLICY_PREFIX: &str = "emqx-";
 
+const DENY_ACTION: &str = "# Add this to each node's configuration, unless EMQX's authorization.deny_action is disconnect.\n\
+                           [auth]\n\
+                           deny_action = \"ignore\"\n";
+
 /// The authenticator's `password_hash_algorithm`, which the exported users do not state.
 #[derive(Clone, Copy, Debug)]
 pub enum Algorithm {
@@ -66,6 +70,8 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
 
     if let Some(file) = &acl {
         list.deny_point_to_point(&file.whole(), &mut plan.report);
+        plan.configuration = Some(DENY_ACTION.to_owned());
+
         if input.users.is_none() {
             let reason = "without --users the policies have no superusers, also if an earlier import had them";
             plan.report.differs(&file.whole(), reason);

@@ -59,7 +59,13 @@ pub(super) fn render(
     }
 
     lines.push("\n[limits]".to_owned());
-    lines.extend(limits(config, listeners, report)?.iter().map(|(key, value)| format!("{key} = {value}")));
+    let limits = limits(config, listeners, report)?;
+    lines.extend(limits.iter().map(|(key, value)| format!("{key} = {value}")));
+
+    // A small queue that made its publishers wait would let any absent device stop them.
+    if limits.iter().any(|(key, value)| key.starts_with("client_queue_") && *value > 0) {
+        lines.push("queue_full = \"drop_newest\"".to_owned());
+    }
 
     if config.broker.is_true("queue_qos0_messages") {
         lines.push("queue_qos0 = true".to_owned());
@@ -133,8 +139,10 @@ fn limits(
     let queue_messages = number(broker, "max_queued_messages", UP_TO_32_BITS, report)?;
     let queue_bytes = number(broker, "max_queued_bytes", UP_TO_32_BITS, report)?.filter(|bytes| *bytes > 0);
     if let (Some(setting), Some(0), None) = (broker.get("max_queued_messages"), queue_messages, queue_bytes) {
-        report
-            .differs(&setting.at, "a queue is never unlimited; the default of limits.client_queue_bytes still applies");
+        report.differs(
+            &setting.at,
+            "a queue is never unlimited: the disk limits a persistent one, and 64 MiB a clean one",
+        );
     }
 
     let keep_alive = number(broker, "max_keepalive", UP_TO_16_BITS, report)?;

@@ -111,6 +111,7 @@ fn listeners_and_limits_become_a_configuration() {
         "mqtt = \"0.0.0.0:1883\"\nmqtts = \"[::1]:8883\"\n\n",
         "cert_file = \"C:\\\\c.pem\"\n",
         "client_queue_messages = 50\n",
+        "queue_full = \"drop_newest\"\n",
         "session_expiry_max_s = 172800\n",
         "payload_bytes_max = 4096\n",
     ] {

@@ -6,6 +6,7 @@ mod deaths;
 pub(crate) mod devices;
 mod exactly_once;
 mod full_queues;
+mod kept;
 mod measuring;
 mod membership;
 mod moves;

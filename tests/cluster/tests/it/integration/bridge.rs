@@ -8,7 +8,7 @@ use crate::common::json_of;
 use crate::inboxes::devices::{WITHIN, next_packet};
 use crate::rules::{api, client::Client};
 use rollcall_test_cluster::mqtt::{Connection, Publish, Version};
-use rollcall_test_cluster::{Options, deadline};
+use rollcall_test_cluster::{Cluster, Options, deadline};
 use serde_json::{Value, json};
 
 /// Enough to use most inbox groups.
@@ -168,4 +168,37 @@ fn a_retried_dead_letter_is_retained_only_if_its_topic_has_not_changed() {
         if json_of(&response)["count"].as_u64() > Some(0) { Ok(()) } else { Err(response.text()) }
     });
     assert_audited(&cluster, "action=delete_dead_letters&object=sources/failing");
+}
+
+#[test]
+fn a_retained_message_that_is_cleared_during_a_disconnect_is_cleared_here_too() {
+    let Some(mosquitto) = Mosquitto::start("retained messages that are cleared") else { return };
+    let mut cluster = start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
+    let await_retained = |cluster: &Cluster, topic: &str, status: u16| {
+        deadline::until(topic, WITHIN, || {
+            let response = api(cluster, 0, "GET", &format!("retained/{topic}"), &Value::Null);
+            if response.status == status { Ok(()) } else { Err(response.text()) }
+        });
+    };
+
+    let mut backend = mosquitto.connect("backend");
+    for topic in ["site/cleared", "site/kept"] {
+        backend.publish_acknowledged(topic, b"value", true).unwrap();
+    }
+    Client::clean(&cluster, 0, "device").publish(Publish::new("local", "value").at(1, 1).retained());
+
+    let prefixes = json!([{"filter": "site/#", "remove": "site/"}]);
+    let source = json!({"type": "mqtt", "url": mosquitto.sink()["url"], "filters": ["site/#"], "prefixes": prefixes});
+    put_everywhere(&cluster, "sources/site", &source);
+    await_retained(&cluster, "cleared", 200);
+    await_retained(&cluster, "kept", 200);
+
+    cluster.nodes[0].kill();
+    backend.send(&Publish::new("site/cleared", "").retained().bytes(backend.version())).unwrap();
+    backend.ping().unwrap();
+    cluster.start_all();
+
+    await_retained(&cluster, "cleared", 404);
+    await_retained(&cluster, "kept", 200);
+    await_retained(&cluster, "local", 200);
 }

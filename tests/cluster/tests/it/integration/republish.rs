@@ -233,6 +233,21 @@ fn a_cycle_with_foreach_has_a_limited_fan_out(cluster: &Cluster) {
     assert!(get(cluster, 0, "sinks/right/dead-letters?limit=1").to_string().contains("10201 messages"));
 }
 
+/// The cluster is its own remote broker, so that a device sees the marks of the bridge.
+fn a_device_cannot_hide_a_message_behind_the_marks_of_a_bridge(cluster: &Cluster) {
+    let url = format!("mqtt://{}", cluster.nodes[0].addresses.mqtt);
+    let bridge = json!({"type": "mqtt", "url": url, "topic": "mirror", "username": ADMIN.0, "password": ADMIN.1});
+    connect(cluster, "audit", "SELECT * FROM 'audited'", &bridge);
+    let mut device = subscribe(cluster, "sly", "mirror");
+
+    device.publish(Publish::new("audited", "first").at(1, 1));
+    let properties = device.take(1).remove(0).properties;
+    device.publish(Publish { properties: properties.clone(), ..Publish::new("audited", "first").at(1, 1) });
+    device.publish(Publish { properties, ..Publish::new("audited", "second").at(1, 1) });
+
+    assert_eq!(payloads(&mut device, 1), ["second"], "only the bridge's own message is a loop");
+}
+
 /// The cluster is its own remote broker, and MQTT 3.1.1 removes `rollcall-via`.
 fn a_cycle_through_a_bridge_ends(cluster: &Cluster) {
     let url = format!("mqtt://{}", cluster.nodes[0].addresses.mqtt);
@@ -298,6 +313,7 @@ fn rules_republish_in_order_and_cycles_end() {
     a_rule_that_selects_its_own_output_has_a_warning(&cluster);
     a_cycle_with_foreach_has_a_limited_fan_out(&cluster);
     a_cycle_through_a_bridge_ends(&cluster);
+    a_device_cannot_hide_a_message_behind_the_marks_of_a_bridge(&cluster);
     an_imported_emqx_rule_republishes(&cluster);
     a_late_disconnect_replaces_no_state_from_before_the_sink_started(&cluster);
 }

@@ -1,10 +1,11 @@
 //! Spools that are full, large, damaged or copied to new replicas.
 
 use super::{await_sink, connect, http_target, inbox_leader, lose_disk, put_everywhere, start, take};
-use crate::common::has_disks;
+use crate::common::{cli, has_disks, outcome};
 use crate::inboxes::devices::{WITHIN, arrive, next_packet, subscribed};
 use crate::rules::client::Client;
 use crate::rules::{api, assert_logged, put_rule as put};
+use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::http_target::HttpTarget;
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Publish, Version, user_connect};
 use rollcall_test_cluster::{Cluster, Options, deadline};
@@ -64,8 +65,8 @@ pub(super) fn a_sink_can_drop_instead_and_a_deleted_sink_leaves_no_backlog(clust
         status["accepted"] == 150 && status["dropped"]["spool_full"].as_u64() > Some(49)
     });
 
-    for path in ["rules/lossy", "sinks/lossy"] {
-        assert_eq!(api(cluster, 0, "DELETE", path, &Value::Null).status, 204);
+    for (path, status) in [("rules/lossy", 204), ("sinks/lossy", 409), ("sinks/lossy?discard_records=true", 204)] {
+        assert_eq!(api(cluster, 0, "DELETE", path, &Value::Null).status, status, "{path}");
     }
 
     // At once, before any leader can have noticed the deletion.
@@ -173,4 +174,49 @@ fn a_backlog_survives_a_power_loss_of_all_nodes() {
     cluster.disks.iter().for_each(|disk| disk.restore_power());
     cluster.start_all();
     drain(&cluster, &target, count);
+}
+
+#[test]
+fn a_full_spool_takes_wills_and_a_backup_keeps_it_with_its_dead_letters() {
+    let target = http_target();
+    target.respond_with(|request| Some(if request.body == b"refused" { 400 } else { 503 }));
+    let variables = &[("ROLLCALL_AUTH__FILTER_AT_DELIVERY", "true")];
+    let options = Options { variables, ..Options::beside_others() };
+    let cluster = start(options.clone());
+    let sink = json!({"type": "http", "url": target.url(), "spool_bytes_max": SMALL_SPOOL_BYTES});
+    connect(&cluster, "billing", r#"SELECT * FROM "meters""#, &sink);
+
+    let (mut publisher, _) = arrive(&cluster, 0, &user_connect(Version::V5, "meter"));
+    publisher.publish_acknowledged("meters", b"refused", false).unwrap();
+    await_sink(&cluster, "billing", WITHIN, |status| status["dead"] == 1);
+    let accepted = (0..200).take_while(|number| publish(&mut publisher, "meters", *number) == 0).count();
+
+    // Together, the wills are far beyond the spool's limit.
+    let wills = 40;
+    for number in 0..wills {
+        let payload = format!("{:<4000}", 1000 + number);
+        drop(arrive(&cluster, 1, &user_connect(Version::V5, "meter").will("meters", &payload, 1, false)));
+        cluster.wait_online(&[1], "meter", false, WITHIN);
+    }
+    await_sink(&cluster, "billing", WITHIN, |status| status["pending"] == accepted + wills);
+
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("backup").display().to_string();
+    let run = |cluster: &Cluster, arguments: &[&str]| outcome(cli(cluster, (0, ADMIN), arguments).output());
+    assert_eq!(run(&cluster, &["backup", "--output", &file]).0, Some(0));
+    drop(cluster);
+
+    // The restored policies would grant more without this setting.
+    let single = Options { nodes: 1, replicas: 1, ..Options::beside_others() };
+    let (code, text) = run(&Cluster::starting_for_restore(single), &["restore", &file]);
+    assert!(code == Some(1) && text.contains("filter_at_delivery"), "{text}");
+
+    target.respond_with(|_| Some(200));
+    let mut cluster = Cluster::starting_for_restore(options);
+    let (code, text) = run(&cluster, &["restore", &file]);
+    assert_eq!(code, Some(0), "{text}");
+
+    cluster.wait_ready();
+    assert_eq!(numbers(&target, accepted + wills), Vec::from_iter((0..accepted).chain(1000..1000 + wills)));
+    await_sink(&cluster, "billing", WITHIN, |status| status["dead"] == 1 && status["pending"] == 0);
 }

@@ -1,4 +1,4 @@
-//! Seeded runs with small limits, changing policies and skewed clocks. After every step, each acknowledged message is
+//! Seeded runs with settings that drop messages, changing policies and skewed clocks. After every step, each acknowledged message is
 //! delivered, queued or reported, and none is reported twice.
 #![allow(clippy::unwrap_used)]
 
@@ -25,7 +25,6 @@ struct Stream {
     subscriber: Option<Client>,
     /// The acknowledged messages that the subscriber has not received.
     missing: BTreeSet<String>,
-    suspensions: u64,
 }
 
 impl Stream {
@@ -64,8 +63,6 @@ fn queued(state: &InboxState, id: &str) -> u64 {
 impl Run<'_> {
     fn watch(&mut self, node: u64) {
         self.ledgers.push(self.cluster.member(node).broker.losses.clone());
-        self.cluster
-            .spawn(node, |member| async move { member.broker.access.watch_offline_sessions(|| async { true }).await });
     }
 
     /// Takes the session over if it is connected.
@@ -119,11 +116,12 @@ impl Run<'_> {
                     ..MessageProperties::default()
                 },
             });
-            self.cluster.until("the response to a publish", |_| ack.code().is_some());
+            self.cluster.until("the response to a publish", |_| ack.code().is_some() || publisher.is_closed());
 
-            // The report of a suspension covers all of its messages.
-            if ack.is_acked() && self.denied != Some(stream.filter()) {
+            if ack.is_acked() {
                 stream.missing.insert(payload);
+            } else if publisher.is_closed() {
+                return;
             }
         }
 
@@ -136,17 +134,6 @@ impl Run<'_> {
         }
 
         NODES.into_iter().for_each(|node| self.cluster.deny(node, denied.as_deref()));
-        for stream in &mut self.streams {
-            let id = ClientId::new(&stream.id).unwrap();
-            let is_denied = denied == Some(stream.filter());
-            stream.suspensions += u64::from(is_denied);
-            self.cluster.until("the policy applies", |c| {
-                inspect(c, |state| state.suspended_filters(&id).is_empty()) == Some(!is_denied)
-            });
-        }
-
-        // The routes follow in the background.
-        self.cluster.run(300);
         self.denied = denied;
     }
 
@@ -189,8 +176,7 @@ impl Run<'_> {
                 self.deny(None);
                 self.connect(at, true);
             }
-            3 => self.deny(Some(self.streams[at].filter())),
-            4 => self.deny(Some(format!("{}/0", self.streams[at].id))),
+            3 | 4 => self.deny(Some(format!("{}/0", self.streams[at].id))),
             5 => self.change_queues(),
             _ => {
                 if let Some(client) = self.streams[at].subscriber.take() {
@@ -200,16 +186,10 @@ impl Run<'_> {
         }
     }
 
-    /// Returns the reported messages and suspensions of a stream.
-    fn reported(&self, stream: &Stream) -> (u64, u64) {
+    fn reported(&self, stream: &Stream) -> u64 {
         let ids = [&stream.id, &stream.publisher()].map(|id| ClientId::new(id).unwrap());
         let losses = self.ledgers.iter().flat_map(|ledger| ids.iter().flat_map(|id| ledger.of_client(id)));
-        losses.fold((0, 0), |(messages, suspensions), loss| {
-            match loss.reason == LossReason::SubscriptionSuspended.name() {
-                true => (messages, suspensions + loss.count),
-                false => (messages + loss.count, suspensions),
-            }
-        })
+        losses.map(|loss| loss.count).sum()
     }
 
     fn check(&mut self) -> Check {
@@ -219,22 +199,13 @@ impl Run<'_> {
             }
         }
 
-        let visible = NODES.map(|node| self.cluster.member(node).broker.admin.suspensions());
         for stream in &self.streams {
             let id = &stream.id;
             let missing = stream.missing.len() as u64;
             let queued = inspect(self.cluster, |state| queued(state, id)).ok_or("the group has no leader")?;
-            let (reported, suspensions) = self.reported(stream);
+            let reported = self.reported(stream);
             if missing != queued + reported || (stream.subscriber.is_some() && queued > 0) {
                 return Err(format!("{id} lacks {missing} messages; {queued} are queued and {reported} reported"));
-            }
-
-            let has_alarm = visible.iter().flatten().any(|(_, client_id)| client_id.as_str() == id);
-            if suspensions != stream.suspensions || has_alarm != (self.denied == Some(stream.filter())) {
-                return Err(format!(
-                    "{id}: {suspensions} of {} suspensions are reported; alarm: {has_alarm}",
-                    stream.suspensions
-                ));
             }
         }
 
@@ -257,12 +228,14 @@ fn setup(seed: u64) -> Setup {
     let mut setup = Setup { seed, nodes: 3, ..Setup::default() };
     setup.groups.inbox_limits.messages = 4;
     setup.groups.retained.messages = 2;
+    setup.groups.queue_policy = QueuePolicy::DropNewest;
+    setup.broker.queue_policy = QueuePolicy::DropNewest;
     setup
 }
 
 /// Returns the reasons that were reported.
 fn run(cluster: &mut Cluster, seed: u64) -> Result<Vec<LossReason>, String> {
-    let stream = |id: &str| Stream { id: id.to_owned(), subscriber: None, missing: BTreeSet::new(), suspensions: 0 };
+    let stream = |id: &str| Stream { id: id.to_owned(), subscriber: None, missing: BTreeSet::new() };
     let streams = ["a", "b", "c"].map(stream).into();
     let mut run = Run { cluster, chance: Chance::new(seed, &[]), streams, ledgers: Vec::new(), denied: None };
     NODES.into_iter().for_each(|node| run.watch(node));
@@ -298,10 +271,7 @@ fn each_acknowledged_message_is_delivered_queued_or_reported_once() {
         passes(setup(seed), |cluster| run(cluster, seed).map(|reasons| seen.borrow_mut().extend(reasons)));
     }
 
-    assert_eq!(
-        seen.take(),
-        [R::QueueFull, R::PublishDenied, R::SubscriptionSuspended, R::Expired, R::SessionDeleted].into()
-    );
+    assert_eq!(seen.take(), [R::QueueFull, R::Expired, R::SessionDeleted].into());
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod driver_waits;
 mod filtered_feeds;
 mod forwarding;
 mod inbox_patterns;
+mod ledger;
 mod lookups;
 mod losses;
 mod pattern_routes;

@@ -69,3 +69,28 @@ fn a_new_leader_does_not_repeat_a_qos_0_will() {
         c.expect_payloads(&member, &["offline"])
     });
 }
+
+#[test]
+fn a_will_reaches_a_share_and_the_retained_store_although_all_replicas_restart_before_it_is_sent() {
+    passes(Setup::default(), |c: &mut Cluster| {
+        let member = join_share(c);
+        let device = c.connect(5, Connect::clean("plug").retained_will("status", "offline", QoS::AtLeastOnce));
+
+        let rules = [1, 2, 3].map(|node| c.lose(Calls::of(Kind::Stream).from(node).to(4)));
+        for node in 1..=3 {
+            c.call(node, |member| async move { member.replication.retained().stop_serving().await });
+        }
+        device.abort();
+        c.run(100);
+
+        (1..=3).for_each(|node| c.kill(node));
+        rules.into_iter().for_each(|rule| c.release(rule));
+        c.restart_together(&[1, 2, 3]);
+        c.within(20_000, "the will", |_| !member.payloads().is_empty())?;
+
+        let watcher = c.connect(4, Connect::clean("watcher"));
+        c.subscribe(&watcher, "status", QoS::AtLeastOnce);
+        c.expect_payloads(&member, &["offline"])?;
+        c.expect_payloads(&watcher, &["offline"])
+    });
+}

@@ -110,7 +110,7 @@ fn a_reconnect_waits_until_the_leader_has_dispatched_the_will_to_a_shared_subscr
 
 #[test]
 fn a_shared_subscription_gets_the_will_that_a_failed_leader_did_not_dispatch() {
-    passes(Setup::default(), |c: &mut Cluster| {
+    catches(Mutant::WillConfirmedEarly, Setup::default(), |c: &mut Cluster| {
         let member = watch(c, 4, "$share/g/devices/+/status");
         let leader = c.leader(0);
         c.hold(Calls::of(Kind::Stream).from(leader).to(4));

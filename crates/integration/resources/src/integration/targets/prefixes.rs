@@ -42,12 +42,16 @@ impl PrefixMappings {
 
     /// Returns the other topics that are mapped to the same result as this one.
     pub(crate) fn merged_with(&self, topic: &str) -> Vec<String> {
-        let result = self.apply(topic);
+        self.origins_of(&self.apply(topic)).into_iter().filter(|other| other != topic).collect()
+    }
+
+    /// Returns the topics that are mapped to this one.
+    pub(crate) fn origins_of(&self, result: &str) -> Vec<String> {
         let reverse = |mapping: &PrefixMapping| {
             result.strip_prefix(mapping.add.as_str()).map(|rest| format!("{}{rest}", mapping.remove))
         };
-        let candidates = self.0.iter().filter_map(reverse).chain([result.clone()]);
-        candidates.filter(|other| other != topic && self.apply(other) == result).collect()
+        let candidates = self.0.iter().filter_map(reverse).chain([result.to_owned()]);
+        candidates.filter(|other| self.apply(other) == result).collect()
     }
 
     pub(crate) fn mapped_filters(&self) -> impl Iterator<Item = &str> {

@@ -4,16 +4,18 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use rollcall_broker::{Extensions, HeldClaim, SubscribeProgress};
-use rollcall_contracts::{FanOut, InboxLog, LossReason};
+use rollcall_contracts::{FanOut, InboxLog};
 use rollcall_inbox::{InboxLimits, InboxMaintenance, Recipients};
-use rollcall_session::{PublishOutcome, Receipt, RequestedSubscription, RetainHandling};
+use rollcall_session::{
+    ConnectRefusal, ConnectRequest, PublishOutcome, Receipt, RequestedSubscription, RetainHandling,
+};
 use rollcall_types::{DisconnectReason, Epoch, InboxGroup, QoS};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::inbox_group::{FakeInboxes, PRESSED};
 use crate::fakes::FakeBoard;
-use crate::world::{World, arrived, message_at, poll, requested, topics};
+use crate::world::{World, arrived, message_at, peer, poll, request, requested, topics};
 
 const ACCEPTED: PublishOutcome = PublishOutcome::Accepted { matched: true };
 
@@ -167,14 +169,15 @@ async fn a_cancelled_connect_leaves_the_session_offline() {
 }
 
 #[tokio::test]
-async fn in_a_full_group_a_new_session_ends_with_its_connection() {
+async fn a_persistent_session_that_cannot_be_stored_is_refused() {
     let node = Node::new(Some(Epoch(1)));
     let no_room = InboxLimits { group_bytes: 1, ..InboxLimits::default() };
     node.log.propose_maintenance(InboxGroup(0), InboxMaintenance::SetLimits(no_room)).await.unwrap();
 
-    node.connect().await.release(DisconnectReason::Normal);
+    let persistent = ConnectRequest { clean_start: false, session_expiry_s: 60, ..request("a") };
+    let refusal = node.world.broker.connector.connect(persistent, peer()).await.err();
 
+    assert_eq!(refusal, Some(ConnectRefusal::SessionStorageFull));
     assert_eq!(node.world.broker.sessions.offline_count(), 0);
-    assert!(node.world.broker.losses.total(LossReason::SessionNotStored).is_some());
-    assert!(!node.connect().await.session_present());
+    assert!(!node.world.connect_for("a", true, 0).await.session_present());
 }
