@@ -2017,6 +2017,7 @@ declare namespace Api {
     "inflight"?: number;
     "name"?: string;
     "queue_bytes"?: number;
+    "queue_full"?: ("wait" | "drop_newest" | "drop_oldest") & ({ [key: string]: unknown });
     "queue_messages"?: number;
     "revision"?: number;
     "username"?: string;

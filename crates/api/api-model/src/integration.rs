@@ -34,7 +34,7 @@ pub struct SinkStatus {
     #[serde(default)]
     #[schema(required = true)]
     pub loading: bool,
-    /// The delivered records of which a value has reached no column in PostgreSQL.
+    /// The records of which a value has reached no column in PostgreSQL.
     #[serde(default)]
     #[schema(required = true)]
     pub incomplete_rows: u64,

@@ -20,6 +20,7 @@ mod device_leftovers;
 mod devices;
 mod diagnosis;
 mod diagnostics;
+mod discarding;
 mod download;
 mod fault_tolerance;
 mod fleets;

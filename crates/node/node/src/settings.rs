@@ -443,7 +443,7 @@ mod tests {
         config.limits.client_queue_messages = Some(1000);
         assert_eq!(
             inbox_limits(&config.limits, 4),
-            InboxLimits { messages: 1000, bytes: 256 << 20, group_bytes: u64::MAX }
+            InboxLimits { messages: 1000, bytes: u64::MAX, group_bytes: u64::MAX }
         );
     }
 

@@ -29,6 +29,7 @@ mod replica;
 mod replication;
 mod retained;
 mod salvage;
+mod spool_reader;
 #[cfg(test)]
 mod stored_cluster_test;
 #[cfg(test)]
@@ -67,7 +68,6 @@ pub use groups::{Groups, Topology};
 pub use identities::client::IdentityClient;
 pub use inboxes::client::InboxClient;
 pub use inboxes::routes::InboxRoutes;
-pub use inboxes::spool_reader::{SpoolPage, SpoolRead, read_spool};
 pub use opaque::Opaque;
 pub use reads::queries::Queries;
 pub use reads::read_point::{ReadPointQuery, ReadPointResult, ReadPoints};
@@ -81,6 +81,7 @@ pub use replication::Replication;
 pub use retained::client::RetainedClient;
 pub use rollcall_storage::next_tick;
 pub use salvage::{SalvageRequest, salvage};
+pub use spool_reader::{SpoolPage, SpoolRead, read_spool};
 pub use writes::cluster_client::{ChangeError, ClusterClient};
 pub use writes::format_adoption::AdoptionBlocked;
 pub use writes::presence_client::PresenceClient;

@@ -36,6 +36,13 @@ struct Inner {
     lock: File,
 }
 
+impl Drop for Inner {
+    /// A child process that is just starting shares the descriptor, so closing it may not release the lock.
+    fn drop(&mut self) {
+        let _ = self.lock.unlock();
+    }
+}
+
 impl DataDirectory {
     /// Opens and locks a data directory, creating it if necessary. Blocks on disk I/O.
     ///

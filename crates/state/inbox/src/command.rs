@@ -9,9 +9,9 @@ use rollcall_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::limits::storage::SharedStorage;
 use crate::recipients::Recipients;
 use crate::sequences::RecordSequence;
+use crate::shared_storage::SharedStorage;
 use crate::spool::{Export, SpoolChange, pinned::ReceiptChange};
 use crate::user_limits::{UserLimits, UserPolicies};
 

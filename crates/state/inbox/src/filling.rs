@@ -5,13 +5,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rollcall_types::{QoS, QueuePolicy, split_shared};
+use rollcall_types::{QoS, split_shared};
 use serde::{Deserialize, Serialize};
 
-use crate::limits::storage::QueueLoad;
-use crate::parts::inbox::{Inbox, Slot};
+use crate::parts::inbox::{Slot, Slots};
 use crate::query::Route;
-use crate::state::InboxState;
 
 /// Precedes a topic filter in [`Route::filter`], if it leads to a queue that is filling. No filter starts like this.
 pub const FILLING_PREFIX: &str = "\0filling\0";
@@ -46,41 +44,30 @@ impl Filling {
     pub(crate) fn routes_after(&self, after: &str) -> impl Iterator<Item = Route> {
         self.announced.iter().filter(move |key| ***key > *after).map(|key| route(key, 1))
     }
-}
 
-impl InboxState {
-    /// Removes the inboxes that have room again, and announces the changes. Call it at the end of each log entry.
-    pub(crate) fn update_filling(&mut self) {
-        let budget = self.budget();
+    pub(crate) fn inboxes(&self) -> impl Iterator<Item = Slot> {
+        self.inboxes.iter().copied()
+    }
 
-        // An inbox stays listed down to a quarter, so that one at half does not change the routes with every entry.
-        let has_room = |inbox: &Inbox| {
-            let mut queues = [Some(QueueLoad::of(inbox)), budget.kept_load(inbox)].into_iter().flatten();
-            budget.policy_of(inbox) != Some(QueuePolicy::Wait)
-                || queues.all(|queue| budget.is_below_half(queue.doubled(), 0))
-        };
-
-        let listed = self.stored.filling.inboxes.iter().copied();
-        let relieved: Vec<Slot> = listed.filter(|slot| self.stored.inboxes.get(*slot).is_none_or(has_room)).collect();
-        relieved.into_iter().for_each(|slot| self.stored.filling.remove(slot));
-        if !std::mem::take(&mut self.stored.filling.has_changed) {
+    /// Adds the routes that have changed to `changes`. Call it at the end of each log entry.
+    pub(crate) fn announce(&mut self, inboxes: &Slots, changes: &mut Vec<Route>) {
+        if !std::mem::take(&mut self.has_changed) {
             return;
         }
 
         // New routes come first, so that a node that has applied only a part of the changes still checks.
-        let wanted = self.filling_routes();
-        let announced = &self.stored.filling.announced;
-        self.routing.filters.changes.extend(wanted.difference(announced).map(|key| route(key, 1)));
-        self.routing.filters.changes.extend(announced.difference(&wanted).map(|key| route(key, 0)));
-        self.stored.filling.announced = wanted;
+        let wanted = self.wanted_routes(inboxes);
+        changes.extend(wanted.difference(&self.announced).map(|key| route(key, 1)));
+        changes.extend(self.announced.difference(&wanted).map(|key| route(key, 0)));
+        self.announced = wanted;
     }
 
-    fn filling_routes(&self) -> BTreeSet<Arc<str>> {
-        let slots = &self.stored.filling.inboxes;
+    fn wanted_routes(&self, inboxes: &Slots) -> BTreeSet<Arc<str>> {
+        let slots = &self.inboxes;
         let key = |filter: &str| Arc::from(format!("{FILLING_PREFIX}{filter}"));
 
         let mut keys = BTreeSet::new();
-        for inbox in slots.iter().filter_map(|slot| self.stored.inboxes.get(*slot)) {
+        for inbox in slots.iter().filter_map(|slot| inboxes.get(*slot)) {
             for filter in inbox.subscriptions.iter().filter(|one| one.qos != QoS::AtMostOnce).map(|one| one.filter()) {
                 keys.insert(key(split_shared(filter).map_or(filter, |(_, topics)| topics)));
             }

@@ -30,9 +30,11 @@ mod routing;
 mod search;
 mod search_execution;
 mod sequences;
+mod shared_storage;
 mod snapshot;
 mod spool;
 mod state;
+mod subscriptions;
 mod transitions;
 mod user_limits;
 
@@ -44,9 +46,8 @@ pub use command::{
 };
 pub use contents::counted_bytes;
 pub use filling::FILLING_PREFIX;
-pub use limits::abandoned::DEFAULT_QUEUE_BYTES;
 pub use limits::fill_report::{AbsentSession, Fill, FillReport, FillScan, OfflineUsage, QueueFill};
-pub use limits::storage::{SharedStorage, StorageUsage};
+pub use limits::older_formats::DEFAULT_QUEUE_BYTES;
 pub use loss_reason::LossReason;
 pub use losses::{Loss, LossSubject};
 pub use outcome::{AttachResult, EndedSession, EnqueueResult, Outcome, StepOutcome, UNREPORTED_MAX};
@@ -62,6 +63,7 @@ pub use search::{
     FoundSubscription, PersistentSession, SessionSearch, SessionSort, SubscriptionSearch, SubscriptionSort,
 };
 pub use sequences::RecordSequence;
+pub use shared_storage::{SharedStorage, StorageUsage};
 pub use snapshot::{Sections, Snapshot};
 pub use spool::coverage::{COVERAGE_HEARTBEAT_MS, Coverage, CoverageChange, CoverageGap};
 pub use spool::pinned::{PinnedChange, ReceiptAction, ReceiptChange};

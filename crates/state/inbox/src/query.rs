@@ -9,9 +9,9 @@ use rollcall_types::{ClientId, ConditionId, Epoch, FeedPosition, InboxGroup, Log
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, Capacity, Subscription};
-use crate::limits::storage::StorageUsage;
 use crate::recipients::Recipients;
 use crate::search::{FoundSubscription, PersistentSession, SessionSearch, SubscriptionSearch};
+use crate::shared_storage::StorageUsage;
 use crate::spool::{Spool, SpoolId, coverage::Coverage, placement::Placement};
 
 /// The position of a message in the group's log.

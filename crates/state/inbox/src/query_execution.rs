@@ -12,6 +12,7 @@ use crate::parts::inbox::Inbox;
 use crate::parts::subscribed::StoredSubscription;
 use crate::query::{FilterSubscribers, InboxQueryResponse, InboxStats, Member, Query, SessionView};
 use crate::search_execution::{search_sessions, search_subscriptions};
+use crate::snapshot::Snapshot;
 use crate::state::InboxState;
 
 /// The size limit of a page of query results, in bytes. The row that reaches the limit is still included.
@@ -53,7 +54,10 @@ impl InboxState {
         let slots_after = |after| self.clients.iter_after(after, &self.stored.inboxes);
         match query {
             Query::Session(client_id) => InboxQueryResponse::Sessions(
-                self.inbox_of(client_id).and_then(|(_, inbox)| session_view(inbox, now)).into_iter().collect(),
+                self.inbox_of(client_id)
+                    .and_then(|(_, inbox)| session_view(&self.stored, inbox, now))
+                    .into_iter()
+                    .collect(),
             ),
             Query::SearchSessions(search, after) => {
                 search_sessions(&self.stored, slots_after(after.as_ref()), search, now)
@@ -75,8 +79,8 @@ impl InboxState {
                 earliest_ms: self.spools().earliest_ms(spool),
             },
             Query::Sessions(after, limit) => {
-                let views =
-                    slots_after(after.as_ref()).filter_map(|slot| session_view(self.stored.inboxes.get(slot)?, now));
+                let views = slots_after(after.as_ref())
+                    .filter_map(|slot| session_view(&self.stored, self.stored.inboxes.get(slot)?, now));
                 InboxQueryResponse::Sessions(page(views, *limit, view_bytes))
             }
             Query::Filters { prefix, after, limit, member_limit } => {
@@ -148,8 +152,8 @@ impl InboxState {
     }
 }
 
-fn session_view(inbox: &Inbox, now: ClusterTime) -> Option<SessionView> {
-    let (messages, bytes) = inbox.usage();
+fn session_view(stored: &Snapshot, inbox: &Inbox, now: ClusterTime) -> Option<SessionView> {
+    let (messages, bytes) = stored.total_usage(inbox);
     (!inbox.has_expired(now)).then(|| SessionView {
         client_id: inbox.client_id.clone(),
         username: inbox.login.username().into(),

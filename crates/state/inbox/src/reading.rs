@@ -12,7 +12,6 @@ use rollcall_types::{
 
 use crate::command::InboxLimits;
 use crate::contents::recipients_bytes;
-use crate::limits::storage::{SharedStorage, StorageUsage};
 use crate::parts::backlog::Backlog;
 use crate::parts::inbox::{Inbox, Slot};
 use crate::query::{
@@ -21,6 +20,7 @@ use crate::query::{
 };
 use crate::queues::transfer::REASSIGNED_MAX;
 use crate::sequences::RecordSequence;
+use crate::shared_storage::{SharedStorage, StorageUsage};
 use crate::spool::{SpoolAppend, Spools};
 use crate::state::InboxState;
 use crate::user_limits::UserPolicies;
@@ -276,7 +276,8 @@ impl InboxState {
     /// Returns the next time at which [`crate::InboxMaintenance::Expire`] has work to do.
     #[must_use]
     pub fn next_expiry(&self) -> Option<ClusterTime> {
-        self.queues.expiry_index.iter().next().map(|(at, _)| *at)
+        let of_queues = self.queues.expiry_index.iter().next().map(|(at, _)| *at);
+        of_queues.into_iter().chain(self.stored.next_kept_expiry()).min()
     }
 
     /// Returns the policy for full queues. Returns `None` while the group still behaves as in storage format 6, where a

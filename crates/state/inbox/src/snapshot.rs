@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, InboxLimits};
 use crate::filling::Filling;
-use crate::limits::storage::SharedStorage;
 use crate::outcome::Outcome;
 use crate::parts::announcements::Announcements;
 use crate::parts::backlog::Backlog;
@@ -22,14 +21,17 @@ use crate::parts::recent::RecentMap;
 use crate::queued_ids::{QueuedIds, is_will_id};
 use crate::recipients::Recipients;
 use crate::sequences::AppliedSequences;
+use crate::shared_storage::SharedStorage;
 use crate::spool::Spools;
 use crate::spool::coverage::Coverage;
 use crate::spool::pinned::PinnedState;
 use crate::spool::placement::Placement;
 use crate::spool::resync::{Resyncs, RuleHistory};
 use crate::spool::source_state::SourceState;
-use crate::transitions::suspensions::KeptMessages;
 use crate::user_limits::{UserLimits, UserPolicies};
+
+/// The kept messages of one session by filter. Each subscription that keeps its messages has an entry.
+pub(crate) type KeptMessages = BTreeMap<Arc<str>, Backlog<()>>;
 
 /// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
 /// Its [`Sections`] are stored after those bytes.
@@ -271,6 +273,20 @@ impl Snapshot {
 
     pub(crate) fn has_format_11(&self) -> bool {
         self.storage.is_some()
+    }
+
+    /// Returns the number and the bytes of all messages that would be deleted with the session.
+    pub(crate) fn total_usage(&self, inbox: &Inbox) -> (u64, u64) {
+        let kept = self.kept.get(&inbox.client_id).into_iter().flat_map(KeptMessages::values);
+        kept.fold(inbox.usage(), |(messages, bytes), backlog| (messages + backlog.len(), bytes + backlog.bytes()))
+    }
+
+    /// Returns when the oldest message expires that a suspended subscription of a filling inbox keeps.
+    pub(crate) fn next_kept_expiry(&self) -> Option<ClusterTime> {
+        let kept = self.filling.inboxes().filter_map(|slot| self.kept.get(&self.inboxes.get(slot)?.client_id));
+        let oldest = kept.flat_map(KeptMessages::values).filter_map(|backlog| backlog.iter_from(0).next());
+
+        oldest.filter_map(|(delivery, ())| delivery.expires_at).min().map(|at| ClusterTime(at.get()))
     }
 
     pub(crate) fn set_user_limits(&mut self, revision: u64, limits: &Arc<UserLimits>) {

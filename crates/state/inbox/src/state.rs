@@ -23,6 +23,7 @@ use crate::queues::Queues;
 use crate::routing::Routing;
 use crate::snapshot::Snapshot;
 use crate::spool::SpoolAppend;
+use crate::subscriptions::Subscriptions;
 
 /// The inboxes of one group.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -169,9 +170,18 @@ impl InboxState {
         match operation {
             Operation::Attach(attach) => self.attach(batch.owner, attach),
             Operation::Detach { progress, sent_below, expiry_s } => self.detach(progress, *sent_below, *expiry_s),
-            Operation::Subscribe(attachment, subscriptions) => self.subscribe(slot(attachment)?, subscriptions),
-            Operation::Unsubscribe(attachment, filters) => self.unsubscribe(slot(attachment)?, filters),
-            Operation::ChangeSuspensions(attachment, change) => self.change_suspensions(slot(attachment)?, change),
+            Operation::Subscribe(attachment, subscriptions) => {
+                let slot = slot(attachment)?;
+                self.subscriptions().subscribe(slot, subscriptions)
+            }
+            Operation::Unsubscribe(attachment, filters) => {
+                let slot = slot(attachment)?;
+                self.subscriptions().unsubscribe(slot, filters)
+            }
+            Operation::ChangeSuspensions(attachment, change) => {
+                let slot = slot(attachment)?;
+                self.subscriptions().change_suspensions(slot, change)
+            }
             Operation::Progress(lines) => Some(self.queues.apply_progress_reports(&mut self.stored, lines)),
             Operation::Publish(publish) => self.publish(publish, place),
             Operation::Accept { attachment, packet_id, publish, other_groups } => {
@@ -202,7 +212,7 @@ impl InboxState {
             InboxMaintenance::Subscribe(request) => return self.subscribe_offline(request),
             InboxMaintenance::ChangeSuspensions(client_id, epoch, change) => {
                 let (slot, _) = self.offline_inbox(client_id, *epoch)?;
-                return self.change_suspensions(slot, change);
+                return self.subscriptions().change_suspensions(slot, change);
             }
             InboxMaintenance::SetIdentity(client_id, epoch, identity) => {
                 return self.set_identity(client_id, *epoch, identity);
@@ -243,6 +253,19 @@ impl InboxState {
         if is_lowered && self.stored.policy.is_some() {
             self.stored.excess_bytes = self.budget().bytes_beyond_pool();
         }
+    }
+
+    /// Withdraws the inboxes that have room again, and announces the filters of those that are filling.
+    fn update_filling(&mut self) {
+        let relieved: Vec<Slot> =
+            self.stored.filling.inboxes().filter(|slot| self.budget().is_relieved(*slot)).collect();
+        relieved.into_iter().for_each(|slot| self.stored.filling.remove(slot));
+
+        self.stored.filling.announce(&self.stored.inboxes, &mut self.routing.filters.changes);
+    }
+
+    pub(crate) fn subscriptions(&mut self) -> Subscriptions<'_> {
+        Subscriptions { stored: &mut self.stored, routing: &mut self.routing, queues: &mut self.queues }
     }
 
     /// If the group is over its byte limit, raises the limit to the current usage plus the reserve.

@@ -1,10 +1,10 @@
 //! The commands in a partition's Raft log. These types are persisted: add variants and fields only at the end, and only
 //! with a new format version.
 
-use crate::{SenderReport, WatchChange};
+use crate::WatchChange;
 use rollcall_types::{
-    ClientId, ClusterTime, DisconnectReason, Epoch, ExpiryExtension, Incarnation, NodeId, OperationNumber, Owner,
-    Protocol, Will,
+    ClientId, ClusterTime, DisconnectReason, Epoch, ExpiryExtension, FeedPosition, Incarnation, NodeId,
+    OperationNumber, Owner, Protocol, Will,
 };
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +92,24 @@ pub enum WillReport {
     Failed(ClientId, Epoch),
     /// Concerns the wills that no claim has triggered. Since format version 11.
     Sender(SenderReport),
+}
+
+/// A recipient of wills that has no reader of its own in the feed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub enum WillRecipient {
+    /// The shared subscriptions, and the client that a point-to-point topic names. They are owed no QoS 0 will.
+    Shares,
+    RetainedStore,
+}
+
+/// What an incarnation reports about its work as the sender of a partition's owed wills.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum SenderReport {
+    /// It becomes the sender, if there is none.
+    Begin,
+    Sent(Vec<(WillRecipient, FeedPosition)>),
+    /// It has no will in flight, and leaves the others to the next sender.
+    End,
 }
 
 impl Operation {

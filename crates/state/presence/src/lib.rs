@@ -37,7 +37,10 @@ mod will_owner;
 mod will_schedule;
 
 pub use claim::{Claim, ClaimKind};
-pub use command::{Batch, ClaimDetails, MaintenanceStep, Operation, PartitionCommand, RestoredInbox, WillReport};
+pub use command::{
+    Batch, ClaimDetails, MaintenanceStep, Operation, PartitionCommand, RestoredInbox, SenderReport, WillRecipient,
+    WillReport,
+};
 pub use connection_facts::{ConnectionDetails, UnpackedConnectionDetails};
 pub use displaced::{REVOCATION_LISTED_MS, RevokedClaim, StoredRevocations};
 pub use earlier_formats::PartitionStateV1;
@@ -46,7 +49,7 @@ pub use history::{ClaimHistory, PreviousWill, RECENT_WILL_MS};
 pub use last_transitions::{ClientSelection, LAST_TRANSITIONS_MAX, LastTransitions};
 pub use location::Location;
 pub use outcome::{Outcome, Refusal, ReplacedClaim, Status};
-pub use owed_wills::{OWED_WILLS_PER_CLIENT_MAX, OwedSelection, OwedWills, SenderReport, WillRecipient};
+pub use owed_wills::{OWED_WILLS_PER_CLIENT_MAX, OwedSelection, OwedWills};
 pub use page::{ClientFilter, ClientPage, ClientPageLimits, ClientSummary, Clients, PageCursor};
 pub use record::{Offline, Record, SESSION_NEVER_EXPIRES_S};
 pub use search::{ClientSearch, ClientSort, FoundClient};

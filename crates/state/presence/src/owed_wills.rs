@@ -3,7 +3,7 @@
 //! This is those recipients' offset in the feed. It is a set of entries, so that a will whose recipient is unavailable
 //! holds back no other, and so that it outlasts the feed's limits. These types are stored. Since format version 11.
 
-use crate::FeedEntry;
+use crate::{FeedEntry, SenderReport, WillRecipient};
 use rollcall_search::SortedMap;
 use rollcall_types::{ClientId, FeedPosition, LogIndex, Owner, QoS};
 use serde::{Deserialize, Serialize};
@@ -11,24 +11,6 @@ use std::{ops::Bound, sync::Arc};
 
 /// A further will of one client replaces its oldest one for the same recipient.
 pub const OWED_WILLS_PER_CLIENT_MAX: usize = 256;
-
-/// A recipient of wills that has no reader of its own in the feed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-pub enum WillRecipient {
-    /// The shared subscriptions, and the client that a point-to-point topic names. They are owed no QoS 0 will.
-    Shares,
-    RetainedStore,
-}
-
-/// What an incarnation reports about its work as the sender of a partition's owed wills.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum SenderReport {
-    /// It becomes the sender, if there is none.
-    Begin,
-    Sent(Vec<(WillRecipient, FeedPosition)>),
-    /// It has no will in flight, and leaves the others to the next sender.
-    End,
-}
 
 /// Selects the owed wills that a caller waits for.
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! Endpoints for users and their roles. Responses never contain passwords or password hashes.
 
 use super::{password_strength, previous_password::overlap_end, user_changes};
-use crate::{call::Call, condition, json_body::body};
+use crate::{call::Call, condition, discarding, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model as api;
@@ -140,8 +140,8 @@ pub(crate) async fn delete(
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
     let change = ManagedChange::DeleteUser { username };
-    if let Err(problem) = crate::check::discarding::ensure_confirmed(call, &change).await {
-        return Ok(problem.response());
+    if let Err(detail) = discarding::ensure_confirmed(call, &change).await {
+        return Ok(discarding::RECORDS_PENDING.response_with_detail(&detail));
     }
 
     call.submit_change(only_if, change).await?;

@@ -48,6 +48,10 @@ pub(super) struct TrustChange {
 }
 
 impl ChangeSet {
+    pub(crate) fn deletes_users(&self) -> bool {
+        !self.deleted_users.is_empty()
+    }
+
     pub(crate) fn new(state: &ClusterState) -> Self {
         let resources = Versions { before: state.resources().clone(), after: state.resources().clone() };
         let stored_sso_names = sso_names::users_with_prefix(state).take(QUOTED_MAX + 1).cloned().collect();

@@ -250,15 +250,15 @@ mod tests {
     fn a_queue_that_shrinks_is_reported_even_if_the_change_looks_like_a_raise() {
         let lowered = |after| summary(change(json!({}), after).of_storage());
 
-        assert!(lowered(json!({"client_queue_bytes": 1 << 29, "inbox_bytes": 0})).is_empty());
+        assert!(lowered(json!({"client_queue_bytes": 0, "inbox_bytes": 0})).is_empty());
         assert_eq!(lowered(json!({"inbox_bytes": 8})), ["warning limit_lowered inbox_bytes"]);
         assert_eq!(lowered(json!({"client_queue_messages": 5000})), ["warning limit_lowered client_queue_messages"]);
-        assert_eq!(lowered(json!({"client_queue_bytes": 0})), ["warning limit_lowered client_queue_messages"]);
+        assert_eq!(lowered(json!({"client_queue_bytes": 1 << 29})), ["warning limit_lowered client_queue_bytes"]);
     }
 
     #[test]
-    fn a_shorter_expiry_and_the_end_of_rejecting_are_warnings() {
-        let change = change(json!({"queue_full": "reject"}), json!({"session_expiry_max_s": 30}));
+    fn a_shorter_expiry_and_a_policy_that_drops_are_warnings() {
+        let change = change(json!({}), json!({"queue_full": "drop_newest", "session_expiry_max_s": 30}));
 
         assert_eq!(summary(change.of_policy()), ["warning messages_dropped queue_full"]);
         assert_eq!(summary(change.of_connections()), ["warning limit_lowered session_expiry_max_s"]);

@@ -8,7 +8,6 @@ mod change_set;
 mod client_id_rules;
 mod clients;
 pub(crate) mod devices;
-pub(crate) mod discarding;
 mod group_labels;
 pub(crate) mod header;
 mod identities;
@@ -144,7 +143,7 @@ fn of_settings(changes: &ChangeSet) -> Vec<ChangeFinding> {
     findings
 }
 
-const NOT_CHECKED: &str = "not_checked";
+pub(crate) const NOT_CHECKED: &str = "not_checked";
 
 fn not_checked(section: &str, name: &str, what: &str) -> ChangeFinding {
     let message = format!("{what} could not be checked completely, so findings may be missing and counts too low");

@@ -20,7 +20,9 @@ pub(super) async fn check(
     // Findings relate entries to each other, so they would be wrong while some are invalid.
     if plan.report.errors.is_empty() {
         let changes = call.read_state(|state| change_set(state, plan, given))?;
+        let deletes_users = changes.deletes_users();
         let mut report = check::run(call.worker, changes, timeout).await;
+
         // Otherwise a sink is deleted only after it has delivered its records, and a user with queues is not deleted.
         let unconfirmed = report.findings.extract_if(.., |one| !given.discard_records && one.code == RECORDS_DISCARDED);
         for ChangeFinding { section, name, message, .. } in unconfirmed.filter(|one| one.section == USERS) {
@@ -30,6 +32,12 @@ pub(super) async fn check(
                 "",
                 format!("{message}; to allow that, add --discard-records"),
             ));
+        }
+
+        let is_unchecked = |one: &ChangeFinding| one.code == check::NOT_CHECKED && ["", USERS].contains(&&*one.section);
+        if deletes_users && !given.discard_records && report.findings.iter().any(is_unchecked) {
+            let message = "the queues of the users to remove could not be counted; retry, or add --discard-records";
+            plan.report.errors.push(finding(USERS, "", "", message));
         }
 
         call.review.set_report(report);

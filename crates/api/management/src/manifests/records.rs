@@ -2,10 +2,8 @@
 
 use crate::{
     call::Call,
-    check::{
-        discarding::RECORDS_PENDING,
-        resources::{self, Backlog},
-    },
+    check::resources::{self, Backlog},
+    discarding::RECORDS_PENDING,
     resources::problems::DetailedProblem,
 };
 use rollcall_api_model::{ChangeAction, ChangeTarget, ManifestPlan};

@@ -11,8 +11,7 @@ pub(super) mod warning;
 
 use crate::{
     call::Call,
-    check::discarding,
-    condition,
+    condition, discarding,
     fleets::{self, mute_expiry},
 };
 use actix_http::{Method, Request, Response, StatusCode};
@@ -131,7 +130,8 @@ async fn handle(
             if [SinkKind::PATH, SourceKind::PATH].contains(&kind.path) && call.caller.account().role >= kind.write_role
             {
                 discarding::ensure_confirmed(call, &ManagedChange::DeleteResource(ResourceKey::new(kind.path, name)))
-                    .await?;
+                    .await
+                    .map_err(|detail| DetailedProblem::new(discarding::RECORDS_PENDING, detail))?;
             }
 
             let future = pin!(operations.delete(name, condition::from_request(request)?));

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// Subscribes to each topic on a connection without a session. A topic whose subscription is refused is not returned.
+/// Neither is any if no retained message arrives at all: the broker may have lost them, or hide them from this client id.
 pub(super) async fn find_cleared(client: &Client, topics: &[String]) -> Result<Vec<String>, ConnectorError> {
     let prober = client.for_test();
     let connection = prober.connect().await?;
@@ -21,6 +22,7 @@ pub(super) async fn find_cleared(client: &Client, topics: &[String]) -> Result<V
     let has_input = |state: &State| !state.deliveries.is_empty() || !state.subacks.is_empty();
     let mut unanswered = topics.len();
     let mut unseen: BTreeSet<&String> = topics.iter().collect();
+    let mut has_seen_any = false;
     let mut silent_at = Instant::now();
 
     while !unseen.is_empty() {
@@ -28,7 +30,8 @@ pub(super) async fn find_cleared(client: &Client, topics: &[String]) -> Result<V
             connection.wait_for("SUBACK", has_input).await?;
         } else if !connection.wait_until(move |_| silent_at, has_input).await? {
             // The silence counts only if the connection still works, and nothing was stuck in it.
-            connection.ping().await?;
+            let ping = connection.update(State::ping);
+            connection.wait_for("PINGRESP", move |state| has_input(state) || state.pings_answered >= ping).await?;
             if !connection.update(|state| has_input(state)) {
                 break;
             }
@@ -46,7 +49,7 @@ pub(super) async fn find_cleared(client: &Client, topics: &[String]) -> Result<V
 
             for delivery in state.deliveries.take(usize::MAX, usize::MAX) {
                 state.output.extend(delivery.acknowledgement.into_iter().flatten());
-                unseen.remove(&delivery.record.topic);
+                has_seen_any |= unseen.remove(&delivery.record.topic);
             }
         });
 
@@ -56,5 +59,5 @@ pub(super) async fn find_cleared(client: &Client, topics: &[String]) -> Result<V
     }
 
     connection.close("the retained messages are checked");
-    Ok(unseen.into_iter().cloned().collect())
+    Ok(unseen.into_iter().filter(|_| has_seen_any).cloned().collect())
 }

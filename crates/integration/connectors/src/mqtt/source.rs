@@ -254,12 +254,6 @@ impl Source for MqttSource {
     }
 
     async fn find_cleared(&mut self, topics: &[String]) -> Result<Vec<String>, ConnectorError> {
-        // A broker that has lost the session has probably lost its retained messages too, and nobody cleared them.
-        let has_session = self.connection.as_ref().is_some_and(|connection| connection.peer.session_present);
-        if !has_session && !self.settings.clean_session {
-            return Ok(Vec::new());
-        }
-
         retained_probe::find_cleared(&self.client, topics).await
     }
 

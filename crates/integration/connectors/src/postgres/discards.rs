@@ -18,7 +18,7 @@ const INVALID_JSON: &str = "the payload is not valid JSON in UTF-8, so it fills 
 pub trait DiscardObserver: Send + Sync {
     fn named_outputs(&self) -> NamedOutputs;
 
-    /// Called after records were rejected because their rows would lack values, with the cause for one of them.
+    /// Called after records were rejected or written without a value, with the cause for one of them.
     fn discarded(&self, rows: u64, cause: String);
 }
 
@@ -43,13 +43,20 @@ impl KnownColumns {
     }
 }
 
+/// Why a record's row would lack something.
+pub(super) struct Discard {
+    pub(super) cause: String,
+    /// False if the rule has found no value, or if the table is filled without the payload. The row is then written.
+    pub(super) is_rejected: bool,
+}
+
 /// Returns a record's cells, and why they lack a value if they do. Fails with the reason for a dead letter.
 pub(super) fn checked_cells(
     mapping: &Mapping,
     outputs: &NamedOutputs,
     known_columns: &KnownColumns,
     record: &Record,
-) -> Result<(Cells, Option<String>), String> {
+) -> Result<(Cells, Option<Discard>), String> {
     let payload = &record.message.payload;
     let json = json::of_payload(payload);
     let fields = Fields::new(record, &json, mapping.has_json_template);
@@ -64,7 +71,7 @@ pub(super) fn checked_cells(
     }
 
     if fields.is_trusted {
-        return Ok((cells, of_output(mapping, outputs, &fields, may_omit)));
+        return Ok((cells, of_output(mapping, outputs, &fields, may_omit, lacks_field)));
     }
 
     let names = fields.output.iter().map(|(name, _)| &**name);
@@ -75,11 +82,20 @@ pub(super) fn checked_cells(
     }
 
     let wanted = names.filter(|name| if mapping.is_by_name { known_columns.is_removed(name) } else { lacks_field });
-    let cause = if is_unused { Some(unused_payload(mapping)) } else { without_column(mapping, wanted) };
-    Ok((cells, cause))
+    let lost = without_column(mapping, wanted);
+    let is_rejected = lacks_field || lost.is_some();
+    let cause = if is_unused { Some(unused_payload(mapping)) } else { lost };
+
+    Ok((cells, cause.map(|cause| Discard { cause, is_rejected })))
 }
 
-fn of_output(mapping: &Mapping, outputs: &NamedOutputs, fields: &Fields<'_>, may_omit: bool) -> Option<String> {
+fn of_output(
+    mapping: &Mapping,
+    outputs: &NamedOutputs,
+    fields: &Fields<'_>,
+    may_omit: bool,
+    lacks_field: bool,
+) -> Option<Discard> {
     let is_event = is_event_topic(&fields.record.message.topic);
 
     // A pending record may have the names of an earlier statement. An event may have passed unchanged.
@@ -90,11 +106,12 @@ fn of_output(mapping: &Mapping, outputs: &NamedOutputs, fields: &Fields<'_>, may
     let names = values().filter(|(name, value)| !is_marker(name, value)).map(|(name, _)| &**name);
     let named = names.filter(|name| *name != "payload" && (are_all_named || outputs.names.contains(*name)));
     if !may_omit && let Some(cause) = without_column(mapping, named) {
-        return Some(cause);
+        return Some(Discard { cause, is_rejected: true });
     }
 
     let has_reading = values().any(|(name, _)| name != "payload" && outputs.from_payload.contains(&**name));
-    let is_unused = match json::member(&fields.output, "payload") {
+    let payload = json::member(&fields.output, "payload");
+    let is_unused = match payload {
         _ if is_event => false,
         Some(payload) => {
             let is_wanted = !has_reading || outputs.names.contains("payload");
@@ -106,7 +123,7 @@ fn of_output(mapping: &Mapping, outputs: &NamedOutputs, fields: &Fields<'_>, may
         }
     };
 
-    is_unused.then(|| unused_payload(mapping))
+    is_unused.then(|| Discard { cause: unused_payload(mapping), is_rejected: lacks_field && payload.is_some() })
 }
 
 /// Returns the named outputs that no record can bring to a column.

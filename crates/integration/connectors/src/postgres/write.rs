@@ -1,7 +1,7 @@
 //! Writes a batch, and finds the rows that the database rejects or has locked in a fixed number of round trips.
 
 use super::{
-    discards::{KnownColumns, checked_cells},
+    discards::{Discard, KnownColumns, checked_cells},
     failure::{Failure, depends_on_others, is_due_to_row, may_be_due_to_row, outcome_of},
     insert::{self, Row},
     mapping::Mapping,
@@ -27,7 +27,7 @@ pub(super) struct Batch<'a> {
     pub(super) records: &'a [SinkRecord],
     pub(super) outputs: &'a NamedOutputs,
     pub(super) known_columns: &'a KnownColumns,
-    /// Receives the position of each record that is rejected because its row would lack a value, with the cause.
+    /// Receives the position of each record whose row lacks a value, with the cause.
     pub(super) discards: Vec<(usize, String)>,
 }
 
@@ -173,11 +173,12 @@ fn new_rows(
     let mut rows = Vec::with_capacity(batch.records.len());
     for (index, outcome) in outcomes.iter_mut().enumerate().filter(|(index, one)| !one.is_settled() && select(*index)) {
         *outcome = match checked_cells(mapping, batch.outputs, batch.known_columns, &batch.records[index].record) {
-            Ok((_, Some(cause))) => {
+            Ok((_, Some(Discard { cause, is_rejected: true }))) => {
                 batch.discards.push((index, cause.clone()));
                 RecordOutcome::Rejected(cause)
             }
-            Ok((cells, None)) => {
+            Ok((cells, discard)) => {
+                batch.discards.extend(discard.map(|discard| (index, discard.cause)));
                 rows.push(Row { index, cells });
                 RecordOutcome::Delivered
             }

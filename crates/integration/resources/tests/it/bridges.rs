@@ -72,10 +72,10 @@ fn contradictory_sink_settings_are_rejected() {
 fn via_users_limits_whose_loop_marker_a_sink_trusts() {
     for (kind, stored, is_trusted) in [
         ("http", json!({"via_users": []}), false),
-        ("http", json!({}), true),
-        ("http", json!({"type": "http"}), true),
+        ("http", json!({}), false),
+        ("http", json!({"type": "http"}), false),
         ("http", json!({"via_users": ["*"]}), true),
-        ("mqtt", json!({}), true),
+        ("mqtt", json!({}), false),
         ("mqtt", json!({"via_users": ["hub"]}), false),
         ("mqtt", json!({"via_users": ["device"]}), true),
     ] {

@@ -188,35 +188,44 @@ impl AccessEnforcer {
             return;
         }
 
-        self.update_subscriptions(connection);
+        if self.update_subscriptions(connection) {
+            connection.request_close(CloseReason::NotAuthorized);
+        }
     }
 
-    fn update_subscriptions(&self, connection: &Connection) {
+    /// Returns true if it has suspended a QoS 1 or 2 subscription. The caller must then close the connection.
+    #[must_use]
+    fn update_subscriptions(&self, connection: &Connection) -> bool {
         let requester = Requester::of(connection, &*self.admission);
+        let mut must_close = false;
 
         // A check that overlaps an access change could undo the result of a newer check, so it runs again.
         loop {
             let version = connection.access_version(&*self.admission);
-            self.recheck_subscriptions(connection, &requester);
+            must_close |= self.recheck_subscriptions(connection, &requester);
             if connection.access_version(&*self.admission) == version {
-                return;
+                return must_close;
             }
         }
     }
 
-    fn recheck_subscriptions(&self, connection: &Connection, requester: &Requester<'_>) {
+    fn recheck_subscriptions(&self, connection: &Connection, requester: &Requester<'_>) -> bool {
         let session = &connection.session;
         let is_allowed = |one: &Subscription| connection.may_subscribe(&self.admission, &one.filter, one.qos);
+
+        let mut must_close = false;
         for one in self.subscriptions.update_suspensions(session, connection.number, is_allowed) {
             let consequence = if one.qos == QoS::AtMostOnce {
                 "the subscription was suspended"
             } else {
-                connection.request_close(CloseReason::NotAuthorized);
+                must_close = true;
                 "the subscription was suspended, and the connection was closed"
             };
 
             self.refusals.record_for(connection, requester.subscribe_denied(&one).with_consequence(consequence));
         }
+
+        must_close
     }
 
     /// Ends the session of a user that no longer exists, and frees its client id.

@@ -200,22 +200,24 @@ impl Wills {
         self.deliver_to(client_id, message, id, if for_all { WillScope::All } else { WillScope::NonShared });
     }
 
-    /// Like [`Self::deliver_due_once`], on the leader that has appended the will. That node dispatches a QoS 0 will to the
-    /// shared subscriptions, because no other could know whether it did. It does all the work for a will that is not owed.
+    /// Like [`Self::deliver_due_once`], on the partition's leader, which stores and dispatches a will that is not owed.
+    /// Only the leader that `has_appended` a QoS 0 will dispatches it, because its successor cannot know whether it did.
     pub fn deliver_due_on_leader(
         self: &Arc<Self>,
         partition: PartitionId,
         entry: &FeedEntry,
         message: &Arc<Message>,
+        has_appended: bool,
         is_owed: bool,
     ) {
-        if is_owed {
-            let scope = if message.qos == QoS::AtMostOnce { WillScope::All } else { WillScope::NonShared };
-            self.deliver_to(&entry.client_id, message, id_of(partition, entry), scope);
-        } else {
+        if !is_owed {
             self.unowed.record_sent(partition, entry.position);
-            self.deliver_due_once(partition, entry, message, true);
+            self.retain_due(&entry.client_id, Some(entry.epoch), message);
         }
+
+        let is_sender = if message.qos == QoS::AtMostOnce { has_appended } else { !is_owed };
+        let scope = if is_sender { WillScope::All } else { WillScope::NonShared };
+        self.deliver_to(&entry.client_id, message, id_of(partition, entry), scope);
     }
 
     /// Dispatches an owed will to the shared subscriptions and to its point-to-point recipient, and waits until they have

@@ -1,5 +1,5 @@
 //! Answers replicas of the previous release, which agree among themselves on who dispatches a will to the shared
-//! subscriptions. Until the cluster adopts storage format 11, a leader of this release dispatches the wills that it appends.
+//! subscriptions. Until the cluster adopts storage format 11, a leader of this release dispatches the wills that it reads.
 
 use crate::peers::wire::{StandbyReply, StandbyRequest};
 use parking_lot::Mutex;

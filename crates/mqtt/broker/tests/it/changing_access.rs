@@ -17,12 +17,17 @@ async fn a_denied_subscription_is_suspended_until_it_is_allowed_again() {
     let writer = world.connect("w").await;
 
     for filter in ["t", "u", "$share/g/t"] {
-        world.subscribe_at(&reader, filter, QoS::AtLeastOnce);
+        world.subscribe_at(&reader, filter, QoS::AtMostOnce);
     }
+
+    let reliable = world.connect("reliable").await;
+    world.subscribe_at(&reliable, "t", QoS::AtLeastOnce);
 
     forbid(&world, "t");
     world.broker.access.recheck_all().await;
     assert_eq!(reader.connection().close_reason(), None, "it stays connected");
+    assert_eq!(reliable.connection().close_reason(), Some(CloseReason::NotAuthorized), "it must learn of its gap");
+    drop(reliable);
 
     for topic in ["t", "u"] {
         let verdict = world.publish(writer.connection(), &message_at(topic, QoS::AtMostOnce));

@@ -290,9 +290,15 @@ impl<T: Transport> Engine<T> {
         self.apply_read_ahead_deadlines(is_closed, is_takeover_overdue, now, cx)
     }
 
-    /// Keeps a connection open whose backlog is full because it waits for a full queue, which can take hours.
+    /// Keeps a connection open whose backlog is full because it waits for a full queue, which can take hours. It must
+    /// close if it owes acknowledgements: they are behind the backlog, and the full queue may be waiting for them.
     fn probe_waiting_client(&mut self, now: BootTime) -> Option<Wakeup> {
-        let may_probe = self.is_waiting_for_queue() && !self.has_too_many_unsent_responses();
+        let owes_none = |held: &rollcall_broker::HeldClaim| {
+            held.connection().with_session(|session| session.is_none_or(|session| session.unacknowledged_count() == 0))
+        };
+        let may_probe = self.is_waiting_for_queue()
+            && !self.has_too_many_unsent_responses()
+            && self.claim.as_ref().is_some_and(owes_none);
         let ahead = self.read_ahead.as_deref_mut().filter(|ahead| may_probe && ahead.is_blocked())?;
         if ahead.deadlines.left_at.is_some() || now.since(ahead.deadlines.progress_at) < PROBE_INTERVAL_MS {
             return None;

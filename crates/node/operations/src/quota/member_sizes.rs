@@ -154,10 +154,14 @@ mod tests {
         NodeSize::new(Some(gib << 30), Some(1 << 40), None, 0)
     }
 
-    /// Returns the range of defaults in GiB, on a node with 32 GiB of memory.
+    fn with_disk(gib: u64) -> NodeSize {
+        NodeSize::new(Some(1 << 30), Some(gib << 30), None, 0)
+    }
+
+    /// Returns the range of defaults in GiB, on a node with 112 GiB of disk.
     fn defaults(reports: &Reports, others: &[u64]) -> [u64; 2] {
         let others: Members = others.iter().map(|node| (NodeId(*node), Incarnation(2))).collect();
-        let sizes = MemberSizes::new(with_memory(32));
+        let sizes = MemberSizes::new(with_disk(112));
         sizes.replace(reports.smallest(sizes.own(), &others));
 
         let range = sizes.default_inbox_bytes();
@@ -166,7 +170,7 @@ mod tests {
 
     #[test]
     fn the_default_is_certain_once_every_member_has_responded() {
-        let reports = Reports(BTreeMap::from([(NodeId(2), (Incarnation(2), with_memory(16)))]));
+        let reports = Reports(BTreeMap::from([(NodeId(2), (Incarnation(2), with_disk(56)))]));
 
         assert_eq!(defaults(&reports, &[]), [28, 28]);
         assert_eq!(defaults(&reports, &[2]), [14, 14]);
@@ -187,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_restarted_member_keeps_its_size_until_it_responds_again() {
-        let reports = Reports(BTreeMap::from([(NodeId(2), (Incarnation(1), with_memory(1)))]));
+        let reports = Reports(BTreeMap::from([(NodeId(2), (Incarnation(1), with_disk(1)))]));
 
         assert!(reports.is_current(NodeId(2), Incarnation(1)));
         assert!(!reports.is_current(NodeId(2), Incarnation(2)));

@@ -74,12 +74,10 @@ impl FeedReader {
             (None, Some(message)) => {
                 self.broker.wills.record_due(partition, entry, &message);
 
-                let appended_here = term
-                    .zip(self.groups.replica_of(partition))
-                    .filter(|(term, hosted)| hosted.replica().is_in_term(entry.position.index, *term));
-                if let Some((_, hosted)) = appended_here {
+                if let Some((term, hosted)) = term.zip(self.groups.replica_of(partition)) {
+                    let has_appended = hosted.replica().is_in_term(entry.position.index, term);
                     let is_owed = hosted.replica().read().state.presence.owed_wills().covers(entry.position);
-                    self.broker.wills.deliver_due_on_leader(partition, entry, &message, is_owed);
+                    self.broker.wills.deliver_due_on_leader(partition, entry, &message, has_appended, is_owed);
                 } else {
                     self.broker.wills.deliver_due_once(partition, entry, &message, false);
                 }

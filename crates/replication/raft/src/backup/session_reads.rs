@@ -16,9 +16,9 @@ use crate::{
             state::Inboxes,
         },
     },
-    inboxes::spool_reader::{SpoolPage, SpoolRead, read_spool},
     payload,
     replica::{ReplicatedState as _, machine::run_blocking},
+    spool_reader::{SpoolPage, SpoolRead, read_spool},
 };
 use rollcall_contracts::{InboxLog, StatusError};
 use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, LogPosition, Query, Spool, SpoolId};

@@ -3,7 +3,7 @@
 //! The sinks go on meanwhile. A record can move from a sink's main spool to its retry spool and then to its dead letters,
 //! so these are read after the main spool, from a newer state. A record may thus be written twice, but is never missed.
 
-use crate::{config::RESTORE_PART_BYTES, inboxes::spool_reader::SpoolPage, payload};
+use crate::{config::RESTORE_PART_BYTES, payload, spool_reader::SpoolPage};
 use rollcall_inbox::{Deferred, Spool, SpoolId};
 use rollcall_types::{EncodedRecord, formats};
 use serde::{Deserialize, Serialize};

@@ -109,6 +109,7 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<HostedPartition>, metri
             continue;
         }
 
+        let format = groups.cluster().replica.read().state.format_version_in_use();
         let (steps, expired) = {
             let applied = group.replica.read();
             let fences = missing_fences(&groups, &applied.state.presence);
@@ -122,7 +123,7 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<HostedPartition>, metri
             // cause.
             let bound = feed_limit_step(&applied.state.presence, &fences, groups.config().feed_entries_max, now);
             let mut steps: Vec<MaintenanceStep> = bound.into_iter().chain(fences).collect();
-            if !applied.state.presence.owed_wills().is_active() && groups.can_write_format(formats::OWED_WILLS) {
+            if !applied.state.presence.owed_wills().is_active() && format >= formats::OWED_WILLS {
                 steps.push(MaintenanceStep::KeepOwedWills);
             }
 

@@ -12,7 +12,7 @@ use crate::{
 use futures_util::future::{join_all, join4};
 use rollcall_cluster::Resources;
 use rollcall_contracts::{WhenWoken, mutants::Mutant};
-use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, SharedStorage, USER_LIMITS_KIND};
+use rollcall_inbox::{DEFAULT_QUEUE_BYTES, InboxLimits, InboxMaintenance, InboxStats, SharedStorage, USER_LIMITS_KIND};
 use rollcall_types::{InboxGroup, QueuePolicy, formats};
 use std::{ops::RangeInclusive, sync::Arc};
 use tokio::{sync::mpsc, time::sleep};
@@ -103,10 +103,10 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
     let config = groups.config();
     let fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
     let user_limits = missing_user_limits(groups, hosted);
-    let limits = wanted_limits(groups, hosted);
-    let configured_limits = missing_configured_limits(groups, hosted);
-    let pattern_routes = wants_pattern_routes(groups);
     let has_format_11 = has_format_11(groups) || hosted.replica().read().state.state.shared_storage().is_some();
+    let limits = wanted_limits(groups, hosted).map(|(limits, policy)| (in_format(limits, has_format_11), policy));
+    let configured_limits = missing_configured_limits(hosted, in_format(config.inbox_limits, has_format_11));
+    let pattern_routes = wants_pattern_routes(groups);
     let user_policies = has_format_11.then(|| {
         let resources = groups.cluster().replica.read().state.resources().clone();
         (config.compile_user_limits)(resources).policies()
@@ -131,8 +131,8 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
             steps.extend((state.shared_storage() != Some(storage)).then_some(InboxMaintenance::SetStorage(storage)));
         }
 
-        // The previous release does not know `Wait`. With `Reject`, its full queues at least keep more messages.
-        let policy = if policy == QueuePolicy::Wait && !has_format_11 { QueuePolicy::Reject } else { policy };
+        // The previous release does not know `Wait`.
+        let policy = if policy == QueuePolicy::Wait && !has_format_11 { QueuePolicy::DropNewest } else { policy };
         let policy = if Mutant::FullQueueDrops.is_on() { QueuePolicy::DropNewest } else { policy };
         if state.policy() != Some(policy) {
             steps.push(InboxMaintenance::SetPolicy(policy));
@@ -173,12 +173,15 @@ fn has_had_override(groups: &Groups) -> bool {
     source.is_some_and(|source| source.revision(groups.cluster().replica.read().state.resources()) > 0)
 }
 
-fn missing_configured_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxMaintenance> {
-    let config = groups.config();
-    let applied = hosted.replica().read().state.state.configured_limits();
+/// Before storage format 11, no publisher waits, so a queue keeps the default limit of that time.
+fn in_format(limits: InboxLimits, has_format_11: bool) -> InboxLimits {
+    let needs_limit = !has_format_11 && limits.bytes == u64::MAX;
+    InboxLimits { bytes: if needs_limit { DEFAULT_QUEUE_BYTES } else { limits.bytes }, ..limits }
+}
 
-    let is_missing = applied != Some(config.inbox_limits);
-    is_missing.then_some(InboxMaintenance::SetConfiguredLimits(config.inbox_limits))
+fn missing_configured_limits(hosted: &HostedInboxes, limits: InboxLimits) -> Option<InboxMaintenance> {
+    let applied = hosted.replica().read().state.state.configured_limits();
+    (applied != Some(limits)).then_some(InboxMaintenance::SetConfiguredLimits(limits))
 }
 
 fn wanted_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<(InboxLimits, QueuePolicy)> {
@@ -189,7 +192,10 @@ fn wanted_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<(InboxLimits
     let source = groups.config().limit_source.as_ref();
     if let Some(default) = source.and_then(|source| source.default_group_bytes(&resources)) {
         let state = &hosted.replica().read().state.state;
-        limits.group_bytes = follow_default(&default, state.limits().group_bytes, state.counts().bytes);
+        let own = state.counts().bytes;
+        let used =
+            state.shared_storage().map_or(own, |all| (own + all.used_by_others.bytes) / u64::from(all.groups.max(1)));
+        limits.group_bytes = follow_default(&default, state.limits().group_bytes, used);
     }
 
     Some((limits, policy))

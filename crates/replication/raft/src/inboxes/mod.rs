@@ -11,5 +11,4 @@ pub(crate) mod relay;
 pub(crate) mod rounds;
 pub(crate) mod routes;
 pub(crate) mod send_queue;
-pub(crate) mod spool_reader;
 pub(crate) mod steps;

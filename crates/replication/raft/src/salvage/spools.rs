@@ -3,7 +3,7 @@
 use crate::{
     backup::spool_parts::{SpoolParts, SpoolSource},
     config::RESTORE_PART_BYTES,
-    inboxes::spool_reader::SpoolPage,
+    spool_reader::SpoolPage,
 };
 use futures_util::FutureExt as _;
 use rollcall_inbox::{Spool, SpoolAppend, SpoolId};

@@ -269,7 +269,12 @@ async fn node(
     peers.remove(&me);
     mesh.set_peers(peers);
 
-    let config = GroupsConfig { retained: RETAINED_LIMITS, inbox_limits: INBOX_LIMITS, ..GroupsConfig::default() };
+    let config = GroupsConfig {
+        retained: RETAINED_LIMITS,
+        inbox_limits: INBOX_LIMITS,
+        queue_policy: rollcall_types::QueuePolicy::DropNewest,
+        ..GroupsConfig::default()
+    };
     let replication =
         Replication::start(me, topology.clone(), store.clone().into(), mesh.clone(), Arc::new(NoConnections), config)
             .await

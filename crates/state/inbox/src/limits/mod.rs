@@ -2,12 +2,11 @@
 //!
 //! `storage.rs` has the rules. Those of older storage formats remain for their log entries: any inbox may use the pool,
 //! which is three quarters of its group's byte limit, and the rest is divided evenly among the inboxes. Before storage
-//! format 8, each is half of the limit. `broadcasts.rs` and `abandoned.rs` restrict the use of that pool.
+//! format 8, each is half of the limit. `older_formats.rs` restricts the use of that pool.
 
-pub(crate) mod abandoned;
-mod broadcasts;
 pub(crate) mod fill_report;
 mod members;
+pub(crate) mod older_formats;
 pub(crate) mod storage;
 
 use std::num::NonZeroU64;

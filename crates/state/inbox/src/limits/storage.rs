@@ -5,13 +5,13 @@
 //! a reserve for new sessions, connected clients and short queues.
 
 use rollcall_types::QueuePolicy;
-use serde::{Deserialize, Serialize};
 
 use crate::command::Capacity;
 use crate::limits::{Budget, HEADROOM_MESSAGES, INBOX_BYTES};
 use crate::outcome::UNREPORTED_MAX;
 use crate::parts::delivery::{DELIVERY_BYTES, Delivery};
-use crate::parts::inbox::Inbox;
+use crate::parts::inbox::{Inbox, Slot};
+use crate::shared_storage::{SharedStorage, StorageUsage};
 
 const FREE_SPACE_MULTIPLE: u64 = 4;
 /// The memory that indexes up to 128 messages of one log entry, in the state and in the journal.
@@ -22,21 +22,6 @@ const CONNECTED_POOL_EIGHTHS: u64 = 7;
 /// Messages that were in flight when a queue became full can exceed the storage. Short queues keep their share up to here.
 const OVERDRAWN_EIGHTHS: u64 = 12;
 
-/// What sessions and their messages take of a node's disk and memory. This type is stored.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StorageUsage {
-    pub bytes: u64,
-    pub memory_bytes: u64,
-}
-
-/// A group's view of the storage, whose size is `groups` times [`crate::InboxLimits::group_bytes`]. This type is stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SharedStorage {
-    pub groups: u16,
-    pub memory_bytes_max: u64,
-    pub used_by_others: StorageUsage,
-}
-
 /// A queue as the limits see it: that of an inbox, or the messages that its suspended subscriptions keep.
 #[derive(Clone, Copy)]
 pub(crate) struct QueueLoad<'a> {
@@ -46,21 +31,13 @@ pub(crate) struct QueueLoad<'a> {
     pub(crate) is_read: bool,
 }
 
-impl std::ops::Add for StorageUsage {
-    type Output = StorageUsage;
-
-    fn add(self, other: StorageUsage) -> StorageUsage {
-        StorageUsage { bytes: self.bytes + other.bytes, memory_bytes: self.memory_bytes + other.memory_bytes }
-    }
-}
-
 impl<'a> QueueLoad<'a> {
     pub(crate) fn of(inbox: &'a Inbox) -> Self {
         let (messages, bytes) = inbox.usage();
         QueueLoad { inbox, messages, bytes, is_read: inbox.connection.is_some() }
     }
 
-    pub(crate) fn doubled(self) -> Self {
+    fn doubled(self) -> Self {
         QueueLoad { messages: self.messages * 2, bytes: self.bytes * 2, ..self }
     }
 
@@ -169,6 +146,15 @@ impl Budget<'_> {
         let users = &self.stored.user_policies;
         let of_user = if users.is_empty() { None } else { users.of(inbox.login.username()) };
         of_user.or(self.stored.policy)
+    }
+
+    /// Returns true if the inbox need no longer be announced as filling. It stays so down to a quarter, so that one at half
+    /// does not change the routes with every log entry.
+    pub(crate) fn is_relieved(&self, slot: Slot) -> bool {
+        let Some(inbox) = self.stored.inboxes.get(slot) else { return true };
+        let mut queues = [Some(QueueLoad::of(inbox)), self.kept_load(inbox)].into_iter().flatten();
+
+        self.policy_of(inbox) != Some(QueuePolicy::Wait) || queues.all(|queue| self.is_below_half(queue.doubled(), 0))
     }
 
     /// Returns the messages that the inbox's suspended subscriptions keep, if it has any such subscription.

@@ -3,4 +3,3 @@
 
 mod publish;
 mod sessions;
-pub(crate) mod suspensions;

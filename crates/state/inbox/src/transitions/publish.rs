@@ -436,7 +436,7 @@ impl InboxState {
 
         match delivery.shared() {
             Some(_) => self.queues.park(&mut self.stored, delivery),
-            None => self.keep(slot, &incoming.message.topic, delivery),
+            None => self.subscriptions().keep(slot, &incoming.message.topic, delivery),
         }
     }
 

@@ -286,7 +286,7 @@ impl InboxState {
         let is_bounded_by_count = self.stored.policy.is_some();
         let sent_below = inbox.sent_upper_bound(is_bounded_by_count);
 
-        let mut lost_count = self.discard_kept(inbox);
+        let mut lost_count = self.subscriptions().discard_kept(inbox);
         for delivery in inbox.deliveries() {
             self.queues.needed.remove_reference(&delivery);
 
@@ -347,6 +347,11 @@ impl InboxState {
     /// Removes expired sessions and messages from up to `max` inboxes of offline clients. A connected client's expired
     /// messages are skipped when its inbox is read.
     pub(crate) fn expire(&mut self, max: u32) -> Outcome {
+        // Other inboxes lose their expired kept messages when they keep the next one.
+        for slot in self.stored.filling.inboxes().collect::<Vec<_>>() {
+            self.subscriptions().expire_kept(slot);
+        }
+
         let now = self.stored.time;
         let due = self.queues.expiry_index.iter().take_while(|(at, _)| *at <= now);
         let due: Vec<_> = due.take(max as usize).map(|(_, slot)| *slot).collect();
@@ -444,7 +449,9 @@ impl InboxState {
                 let labels = Labels::of(&to.subscription_ids, to.shared.as_ref().filter(|_| !is_kept));
                 let delivery = published.with_options(to.qos, to.retain, labels);
                 match (self.clients.get(&to.client_id, &self.stored.inboxes), delivery) {
-                    (Some(slot), Some(delivery)) if is_kept => self.keep(slot, &message.topic, delivery),
+                    (Some(slot), Some(delivery)) if is_kept => {
+                        self.subscriptions().keep(slot, &message.topic, delivery)
+                    }
                     (Some(slot), Some(delivery)) => {
                         self.queues.append(&mut self.stored, slot, delivery, NO_DEDUPLICATION_ID)
                     }
@@ -486,7 +493,7 @@ impl InboxState {
         });
 
         self.queues.index_offline(&mut self.stored.inboxes, slot, None);
-        self.subscribe(slot, &session.subscriptions);
+        self.subscriptions().subscribe(slot, &session.subscriptions);
     }
 
     /// Adds or replaces a subscription of an offline client. Returns `None` if the client is connected, its session is
@@ -503,13 +510,13 @@ impl InboxState {
             return Some(Outcome::Full);
         }
 
-        self.subscribe(slot, std::slice::from_ref(subscription))
+        self.subscriptions().subscribe(slot, std::slice::from_ref(subscription))
     }
 
     /// Removes a subscription of an offline client whose last connection had this epoch.
     pub(crate) fn revoke(&mut self, client_id: &ClientId, epoch: Epoch, filter: &str) -> Option<Outcome> {
         let (slot, _) = self.offline_inbox(client_id, epoch).filter(|(_, inbox)| inbox.position_of(filter).is_ok())?;
-        self.unsubscribe(slot, &[filter])
+        self.subscriptions().unsubscribe(slot, &[filter])
     }
 
     /// Returns the inbox of an offline client whose last connection had this epoch.

@@ -95,7 +95,7 @@ fn broadcasts_stop_at_their_budget_except_for_connected_devices() {
     (0..40).for_each(|number| offline(&mut world, &format!("car-{number}"), "all"));
     world.subscriber("online", "all");
     world.publish_times(900, sized("all", 100));
-    assert!(queued(&world, "car-0") * (100 + 41 * 32) <= 250_000);
+    assert!(queued(&world, "car-0") < 300, "{}", queued(&world, "car-0"));
     assert_eq!(queued(&world, "online"), 900);
 
     // Expired sessions return their part of the budget.

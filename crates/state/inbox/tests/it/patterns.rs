@@ -10,7 +10,7 @@ use crate::world::*;
 const NO_WAIT: Outcome = Outcome::Subscribed(LogIndex(0));
 
 fn group(has_patterns: bool) -> World {
-    let mut world = World::limited(100, 1 << 20, 1 << 30).with_policy(QueuePolicy::default());
+    let mut world = World::limited(100, 1 << 20, 1 << 30).with_policy(QueuePolicy::DropNewest);
     world.housekeep(InboxMaintenance::SetPatternRoutes(has_patterns));
     world
 }

@@ -8,7 +8,7 @@ const PARTITION: PartitionId = PartitionId(2);
 const PACKET_ID: std::num::NonZeroU16 = std::num::NonZeroU16::MIN;
 
 fn world() -> World {
-    World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::default())
+    World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::DropNewest)
 }
 
 fn sink() -> SpoolId {

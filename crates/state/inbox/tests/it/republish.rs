@@ -7,7 +7,7 @@ use crate::world::*;
 const OTHER_GROUP: InboxGroup = InboxGroup(3);
 
 fn world() -> World {
-    World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::default())
+    World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::DropNewest)
 }
 
 fn record(number: u64) -> RecordSequence {

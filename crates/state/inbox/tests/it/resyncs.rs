@@ -9,7 +9,7 @@ use crate::world::*;
 const PARTITION: PartitionId = PartitionId(2);
 
 fn world() -> World {
-    World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::default())
+    World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::DropNewest)
 }
 
 fn change(world: &mut World, change: SpoolChange) -> bool {

@@ -6,7 +6,7 @@ use crate::world::*;
 
 #[test]
 fn the_state_of_a_source_keeps_its_bytes_and_is_removed_with_the_source() {
-    let mut world = World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::default());
+    let mut world = World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::DropNewest);
     let session = SourceSession { endpoint: "h:1".into(), client_id: "c".into(), substitute_id: Some("c-in".into()) };
     let state = SourceState { has_started: true, filters: vec!["t/#".into()], session: Some(session) };
     let change = SpoolChange::SourceState("in".into(), state.clone());

@@ -27,7 +27,7 @@ fn exports(export: Export, epoch: u64, accept: Option<Operation>) -> Operation {
 }
 
 fn world() -> World {
-    World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::default())
+    World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::DropNewest)
 }
 
 fn with_records(texts: &[&str]) -> World {

@@ -162,6 +162,21 @@ fn the_messages_of_a_suspended_subscription_are_limited_like_a_queue() {
 }
 
 #[test]
+fn kept_messages_count_as_queued_and_make_room_when_they_expire() {
+    let mut world = world();
+    let car = world.subscriber("car", "t");
+    world.operate(Operation::ChangeSuspensions(car, suspension(&["t"], &[])));
+    world.publish_times(70, expiring(large("t"), 60));
+
+    let InboxQueryResponse::Sessions(views) = world.answer(Query::Session(client("car"))) else { panic!() };
+    assert!(views[0].messages == 70 && is_full(&world, "t"));
+
+    world.now = world.state.next_expiry().unwrap();
+    world.housekeep(InboxMaintenance::Expire(1));
+    assert!(!is_full(&world, "t"));
+}
+
+#[test]
 fn the_commands_and_the_snapshot_of_format_11_keep_their_bytes() {
     let mut world = World::limited(2, u64::MAX, STORAGE_BYTES).with_policy(QueuePolicy::Wait);
     let by_prefix = [("sensor-".to_owned(), Some(QueuePolicy::DropOldest))].into();

@@ -79,7 +79,11 @@ fn a_flapping_client_keeps_its_newest_wills() {
 fn a_reconnect_learns_of_an_old_will_that_is_still_owed_and_a_restore_fires_it() {
     let mut world = active(100);
     lose_connection(&mut world, QoS::AtLeastOnce, false);
-    assert!(world.state.clone().into_restored(0).1.all(|restored| restored.will.is_some()));
+
+    let (last_epoch, clients) = world.state.clone().into_restored(0);
+    let mut restored = World::new(100).state;
+    restored.restore(last_epoch, clients.collect());
+    assert!(restored.next_will_due().is_some());
 
     world.now += 2 * RECENT_WILL_MS;
     let Outcome::ClaimedWithHistory { history, .. } = connect(&mut world, QoS::AtMostOnce, false) else { panic!() };

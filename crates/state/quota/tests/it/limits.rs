@@ -17,8 +17,8 @@ fn the_defaults_are_valid_and_are_the_documented_ones() {
         r#"{"preset":"none","messages_per_second":0,"burst_percent":10,"connections":0,"subscriptions":0,"#,
         r#""connects_per_second":0,"subscribes_per_second":0,"unsubscribes_per_second":0,"will_connects_per_second":0,"#,
         r#""client_messages_per_second":0,"client_filters":0,"client_queue_messages":null,"client_queue_bytes":null,"#,
-        r#""queue_full":"drop_newest","queue_qos0":false,"#,
-        r#""client_inflight":0,"client_connects_per_minute":0,"client_takeovers_per_minute":120,"session_expiry_max_s":604800,"#,
+        r#""queue_full":"wait","queue_qos0":false,"#,
+        r#""client_inflight":0,"client_connects_per_minute":0,"client_takeovers_per_minute":120,"session_expiry_max_s":0,"#,
         r#""keep_alive_max_s":0,"packet_bytes_max":1048576,"payload_bytes_max":1048576,"topic_bytes_max":1024,"#,
         r#""topic_levels_max":128,"client_id_bytes_max":65535,"topic_alias_max":32,"connect_timeout_ms":10000,"auth_failures_per_minute":60,"#,
         r#""retained_messages":null,"retained_bytes":null,"inbox_bytes":null,"#,
@@ -98,8 +98,8 @@ fn configured_queue_limits_apply_to_both_kinds_of_queue_and_the_defaults_differ(
         [limits.memory_queue(), limits.persistent_queue()].map(|size| (size.messages, size.bytes))
     };
 
-    assert_eq!(sizes(None, None), [(1000, 64 << 20), (0, 256 << 20)]);
+    assert_eq!(sizes(None, None), [(1000, 64 << 20), (0, 0)]);
     assert_eq!(sizes(Some(1000), Some(5)), [(1000, 5); 2]);
     assert_eq!(sizes(Some(0), Some(5)), [(0, 5); 2]);
-    assert_eq!(sizes(None, Some(0)), [(1000, 0); 2]);
+    assert_eq!(sizes(None, Some(0)), [(1000, 0), (0, 0)]);
 }

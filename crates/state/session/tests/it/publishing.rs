@@ -126,11 +126,21 @@ fn acknowledgements_of_messages_never_sent_do_no_harm() {
 }
 
 #[test]
-fn a_rejected_publish_is_reported_in_mqtt_5_and_acknowledged_in_mqtt_3() {
+fn a_denied_or_unretained_publish_ends_an_mqtt_3_connection() {
+    for outcome in [PublishOutcome::NotAuthorized, PublishOutcome::RetainedLimit] {
+        let mut connection = open(Protocol::V311);
+        hand_on(&mut connection, QoS::AtLeastOnce, 4);
+
+        assert!(matches!(verdict(&mut connection, receipt(4, false), outcome)[..], [Effect::End(_)]), "{outcome:?}");
+    }
+}
+
+#[test]
+fn a_rejected_publish_is_reported_in_mqtt_5() {
     for (protocol, given, code) in [
         (Protocol::V5, PublishOutcome::NotAuthorized, ReasonCode::NotAuthorized),
         (Protocol::V5, PublishOutcome::OverQuota { retry_after_ms: 1 }, ReasonCode::QuotaExceeded),
-        (Protocol::V311, PublishOutcome::NotAuthorized, ReasonCode::Success),
+        (Protocol::V5, PublishOutcome::RetainedLimit, ReasonCode::QuotaExceeded),
     ] {
         for exactly_once in [false, true] {
             let mut connection = open(protocol);
@@ -140,10 +150,8 @@ fn a_rejected_publish_is_reported_in_mqtt_5_and_acknowledged_in_mqtt_3() {
             let ack = if exactly_once { Outgoing::PubRec(id(4), code) } else { Outgoing::PubAck(id(4), code) };
             assert_eq!(verdict(&mut connection, receipt(4, exactly_once), given), vec![Effect::Send(ack)]);
 
-            if code != ReasonCode::Success {
-                // A PUBREC with an error ends the handshake: the identifier is free (MQTT 5.0, 4.3.3).
-                assert!(matches!(hand_on(&mut connection, qos, 4)[..], [Effect::Publish { .. }]));
-            }
+            // A PUBREC with an error ends the handshake: the identifier is free (MQTT 5.0, 4.3.3).
+            assert!(matches!(hand_on(&mut connection, qos, 4)[..], [Effect::Publish { .. }]));
         }
     }
 }

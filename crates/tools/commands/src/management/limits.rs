@@ -265,15 +265,7 @@ mod tests {
     #[test]
     fn a_queue_limit_that_is_not_set_shows_both_defaults() {
         let shown = queue_default("client_queue_bytes", &Limits::default());
-        assert_eq!(shown.as_deref(), Some("268435456 if persistent, otherwise 67108864"));
-    }
-
-    #[test]
-    fn queues_have_a_default_message_limit_only_without_a_byte_limit() {
-        let shown = |client_queue_bytes| {
-            queue_default("client_queue_messages", &Limits { client_queue_bytes, ..Limits::default() }).unwrap()
-        };
-        assert_eq!([None, Some(0)].map(shown), ["unlimited", "1000"]);
+        assert_eq!(shown.as_deref(), Some("unlimited if persistent, otherwise 67108864"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::common::{call, cli, outcome, parsed};
 use crate::inboxes::devices::{WITHIN, persistent, publish, subscribed};
-use rollcall_test_cluster::config::{ADMIN, FORBIDDEN_USER, USER};
+use rollcall_test_cluster::config::{ADMIN, USER};
 use rollcall_test_cluster::mqtt::{Version, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use serde_json::{Value, json};
@@ -104,11 +104,10 @@ fn a_fleet_with_a_typo(cluster: &Cluster) {
 fn a_deleted_user(cluster: &Cluster) {
     let manifest = run(cluster, "export", "");
     let ways = [
-        Way::Api("DELETE", "users/seller", Value::Null),
-        Way::Api("POST", "user-deletions", json!({"usernames": ["seller", "unknown"]})),
-        Way::Command("users remove seller", String::new()),
-        Way::Command("apply FILE --prune=users", manifest),
-        Way::Command("import users FILE --prune", format!("username,password\n{},x\n{},x", USER.0, FORBIDDEN_USER.0)),
+        Way::Api("DELETE", "users/seller?discard_records=true", Value::Null),
+        Way::Api("POST", "user-deletions?discard_records=true", json!({"usernames": ["seller", "unknown"]})),
+        Way::Command("users remove seller --discard-records", String::new()),
+        Way::Command("apply FILE --prune=users --discard-records", manifest),
     ];
 
     let prepare = || {
@@ -123,14 +122,21 @@ fn a_deleted_user(cluster: &Cluster) {
         cluster,
         prepare,
         &ways,
-        &[r#"2 (\"offline\", \"online\"); their queued messages: 3"#, "disconnected: 1"],
+        &[r#"2 (\"offline\", \"online\"); their queued messages: 3"#, "(3) are discarded", "disconnected: 1"],
     );
+
+    let _online = prepare();
+    for way in [("DELETE", "users/seller", Value::Null), ("POST", "user-deletions", json!({"usernames": ["seller"]}))] {
+        let refusal = call(cluster, (0, ADMIN), way.0, way.1, &way.2).text();
+        assert!(refusal.contains("(3)") && refusal.contains("--discard-records"), "{refusal}");
+    }
+    send(cluster, "DELETE", "users/seller?discard_records=true", &Value::Null);
 }
 
 fn a_deleted_sink(cluster: &Cluster) {
     let ways = [
-        Way::Api("DELETE", "sinks/s", Value::Null),
-        Way::Command("resources remove sinks s", String::new()),
+        Way::Api("DELETE", "sinks/s?discard_records=true", Value::Null),
+        Way::Command("resources remove sinks s --discard-records", String::new()),
         Way::Command("apply FILE --prune=sinks --discard-records", "[sinks]".to_owned()),
     ];
 
@@ -164,7 +170,7 @@ fn a_demoted_user(cluster: &Cluster) {
 #[test]
 fn a_change_gets_the_same_findings_on_every_path() {
     let cluster = &Cluster::beside_others();
-    let _car = subscribed(cluster, 2, &user_connect(Version::V5, "car-1"), "cmd", 1);
+    let _car = subscribed(cluster, 2, &user_connect(Version::V5, "car-1"), "cmd", 0);
 
     a_policy_change(cluster, "allow", &[], &["allows_all_topics"]);
     a_policy_change(

@@ -100,6 +100,8 @@ fn changes_in_postgres_reach_connections_sessions_and_wills() {
 
     refreshed(&cluster, &[]);
     assert_closed(&mut rotated, 0x87, WITHIN);
+    assert_closed(&mut online, 0x87, WITHIN);
+    let mut online = resume(&cluster, 1, &device("online"));
     assert_eq!(online.publish_acknowledged("up", b"", false), Ok(0x87));
     assert_eq!(
         ["online", "offline", "deleted", "kept"].map(|id| is_suspended(&cluster, id)),
@@ -115,20 +117,10 @@ fn changes_in_postgres_reach_connections_sessions_and_wills() {
 
     let mut offline = resume(&cluster, 0, &device("offline"));
 
-    // A refresh does not wait for the routes of resumed subscriptions.
-    deadline::until("the subscriptions deliver again", WITHIN, || {
-        publish(&cluster, 0, "cmd", 1, 2..3);
-        match online.next(Duration::from_secs(1)) {
-            Arrival::Packet(packet) => {
-                assert_eq!(packet.delivered(Version::V5).unwrap().payload, b"2");
-                Ok(())
-            }
-            other => Err(format!("{other:?}")),
-        }
-    });
-
+    // The suspended subscriptions have kept their messages.
     publish(&cluster, 0, "cmd", 1, 2..3);
-    assert_gets(&mut offline, 2..3);
+    assert_gets(&mut online, 0..3);
+    assert_gets(&mut offline, 0..3);
     assert_only_last_will(&cluster, &mut watcher, &["online", "delayed", "kept"]);
 
     // Without a refresh, the next login withholds what was queued after the revocation.

@@ -1,6 +1,6 @@
 //! A wrong policy is previewed, applied and undone.
 
-use crate::common::{call, cli, json_of, outcome, parsed};
+use crate::common::{assert_closed, call, cli, json_of, outcome, parsed};
 use crate::inboxes::devices::{WITHIN, assert_gets, persistent, publish, resume, subscribed};
 use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::mqtt::{Version, user_connect};
@@ -47,8 +47,8 @@ fn await_dry_run(cluster: &Cluster, arguments: &[&str], expected: &str) {
 fn denied_subscriptions_deliver_nothing_and_resume_when_the_policy_is_undone() {
     let mut cluster = Cluster::beside_others();
     let device = |id| persistent(Version::V5, id);
-    let mut clean = subscribed(&cluster, 1, &user_connect(Version::V5, "car-clean"), "cmd", 1);
-    let moving = subscribed(&cluster, 2, &device("car-moving"), "cmd", 1);
+    let mut clean = subscribed(&cluster, 1, &user_connect(Version::V5, "car-clean"), "cmd", 0);
+    let mut moving = subscribed(&cluster, 2, &device("car-moving"), "cmd", 1);
     subscribed(&cluster, 2, &device("car-offline"), "cmd", 1).disconnect().unwrap();
     let [mut member, mut worker] = ["car-member", "worker"].map(|id| subscribed(&cluster, 0, &device(id), JOBS, 1));
 
@@ -69,7 +69,9 @@ fn denied_subscriptions_deliver_nothing_and_resume_when_the_policy_is_undone() {
 
     policies(&cluster, &set);
     DEVICES.iter().for_each(|(id, filter)| await_suspended(&cluster, id, &[filter]));
-    moving.disconnect().unwrap();
+    assert_closed(&mut moving, 0x87, WITHIN);
+    assert_closed(&mut member, 0x87, WITHIN);
+    let mut member = resume(&cluster, 0, &device("car-member"));
     cluster.nodes[2].terminate();
     cluster.nodes[2].ended(WITHIN);
     cluster.nodes[2].start();
@@ -99,8 +101,9 @@ fn denied_subscriptions_deliver_nothing_and_resume_when_the_policy_is_undone() {
     DEVICES.iter().for_each(|(id, _)| await_suspended(&cluster, id, &[]));
     assert_eq!(findings("car-clean"), json!([]));
     publish(&cluster, 2, "cmd", 1, 2..4);
-    for connection in [&mut clean, &mut moving, &mut resume(&cluster, 0, &device("car-offline"))] {
-        assert_gets(connection, 2..4);
+    assert_gets(&mut clean, 2..4);
+    for connection in [&mut moving, &mut resume(&cluster, 0, &device("car-offline"))] {
+        assert_gets(connection, 0..4);
     }
     let left = call(&cluster, (0, ADMIN), "DELETE", "clients/worker/subscriptions/%24share%2Fg%2Fjobs", &Value::Null);
     assert_eq!(left.status, 204);

@@ -206,7 +206,9 @@ fn one_command_imports_a_mosquitto_setup_and_both_brokers_behave_alike() {
     let (code, text) = run(&["config", "check", &written]);
     assert_eq!(code, Some(0), "{text}");
     let configuration = fs::read_to_string(&written).unwrap();
-    assert!(configuration.contains("filter_at_delivery = true\nanonymous = true\nanonymous_outside_loopback = true"));
+    assert!(configuration.contains(
+        "filter_at_delivery = true\ndeny_action = \"ignore\"\nanonymous = true\nanonymous_outside_loopback = true"
+    ));
 
     let before = permitted(old);
     let after = permitted(new);

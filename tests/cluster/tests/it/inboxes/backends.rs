@@ -15,7 +15,7 @@ fn an_offline_backend_keeps_a_long_queue_up_to_its_users_limit_and_an_alarm_name
     subscribed(&cluster, 0, &backend, "t", 1).disconnect().unwrap();
     publish(&cluster, 1, "t", 1, 0..1100);
 
-    let limits = json!({"username": get("sessions/backend")["username"], "queue_messages": 1110, "inflight": 40});
+    let limits = json!({"username": get("sessions/backend")["username"], "queue_messages": 1110, "inflight": 40, "queue_full": "drop_newest"});
     put_rule(&cluster, "user-limits/backend", &limits);
     let alarm = deadline::until("an alarm names the session", WITHIN, || {
         let listed = get("alarms");

@@ -10,6 +10,7 @@ use rollcall_test_cluster::{Cluster, Options, deadline};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
+const RECEIVE_MAXIMUM: u8 = 0x21;
 const NOT_AUTHORIZED: u8 = 0x87;
 const QUOTA_EXCEEDED: u8 = 0x97;
 /// A publisher whose acknowledgement takes this long waits for a full queue.
@@ -147,14 +148,17 @@ fn a_denied_mqtt_3_publish_is_not_acknowledged(cluster: &Cluster) {
 }
 
 fn a_stalled_clean_subscriber_is_disconnected_at_its_gap(cluster: &Cluster) {
-    let mut stalled = subscribed(cluster, 0, &user_connect(Version::V5, "stalled"), "flood", 1);
+    let connect = user_connect(Version::V5, "stalled").with(&[RECEIVE_MAXIMUM, 0, 1]);
+    let mut stalled = subscribed(cluster, 0, &connect, "flood", 1);
 
-    publish(cluster, 1, "flood", 1, 0..3000);
+    let (mut publisher, _) = arrive(cluster, 1, &user_connect(Version::V5, "flooder"));
+    for number in 0..100 {
+        send_padded(&mut publisher, "flood", number, 1_000_000);
+        assert!(matches!(publisher.next(WITHIN), Arrival::Packet(_)));
+    }
 
-    let packets = stalled.to_the_end(WITHIN).unwrap();
-    let messages = packets.iter().filter_map(|packet| packet.delivered(Version::V5));
-    assert!(messages.enumerate().all(|(number, message)| message.payload == number.to_string().as_bytes()));
-    assert_eq!(packets.last().map(|last| (last.kind(), last.body[0])), Some((kind::DISCONNECT, QUOTA_EXCEEDED)));
+    assert_eq!(next_packet(&mut stalled).kind(), kind::PUBLISH);
+    assert_closed(&mut stalled, QUOTA_EXCEEDED, WITHIN);
 }
 
 fn a_wrong_policy_costs_a_persistent_subscriber_no_message(cluster: &Cluster) {

@@ -40,7 +40,11 @@ fn publish_until_queued(cluster: &Cluster, number: u16) {
 
 #[test]
 fn a_raised_limit_stops_the_drops_on_all_nodes_and_survives_a_restart() {
-    let mut cluster = Cluster::start(Options { limits: &[("client_queue_messages", 10)], ..Options::beside_others() });
+    let mut cluster = Cluster::start(Options {
+        limits: &[("client_queue_messages", 10)],
+        variables: &[("ROLLCALL_LIMITS__QUEUE_FULL", "drop_newest")],
+        ..Options::beside_others()
+    });
     let device = persistent(Version::V5, "sleepy");
     subscribed(&cluster, 0, &device, "t", 1).disconnect().unwrap();
     let mut slow = subscribed(&cluster, 2, &user_connect(Version::V311, "slow"), "u", 1);

@@ -19,7 +19,11 @@ const RETAINED: u16 = 100;
 const LOOK: Duration = Duration::from_millis(10);
 
 fn cluster() -> Cluster {
-    Cluster::start(Options { limits: &[("client_queue_messages", ROOM as u32)], ..Options::beside_others() })
+    Cluster::start(Options {
+        limits: &[("client_queue_messages", ROOM as u32)],
+        variables: &[("ROLLCALL_LIMITS__QUEUE_FULL", "drop_newest")],
+        ..Options::beside_others()
+    })
 }
 
 /// The members get these numbers between them, each once. Gives how many each got.

@@ -167,7 +167,12 @@ fn open_alerts_reach_a_late_webhook_on_request_and_again_after_a_restore() {
     let cluster = Cluster::awaiting_restore(options());
     target.respond_with(|_| Some(200));
     run(&cluster, &format!("restore {}", file.display()));
-    let repeated = received(20);
+
+    // The original notifications that were still in the spool arrive too.
+    let mut repeated = Vec::new();
+    while repeated.len() < open.len() {
+        repeated.extend(received(1).into_iter().filter(|alert| alert["resync"] == true));
+    }
     assert_eq!(ids(&repeated, "alert_id"), open);
     assert!(repeated.iter().all(|alert| alert["event"] == "alert.raised" && alert["resync"] == true), "{repeated:?}");
     assert!(repeated.iter().all(|alert| alert["timestamp"] == alert["raised_at"]), "{repeated:?}");

@@ -217,6 +217,7 @@ fn a_full_spool_takes_wills_and_a_backup_keeps_it_with_its_dead_letters() {
     assert_eq!(code, Some(0), "{text}");
 
     cluster.wait_ready();
+    let status = await_sink(&cluster, "billing", WITHIN, |status| status["dead"] == 1 && status["pending"] == 0);
+    assert_eq!(status["delivered"], accepted + wills);
     assert_eq!(numbers(&target, accepted + wills), Vec::from_iter((0..accepted).chain(1000..1000 + wills)));
-    await_sink(&cluster, "billing", WITHIN, |status| status["dead"] == 1 && status["pending"] == 0);
 }

@@ -49,7 +49,7 @@ struct Consumer {
 
 impl Consumer {
     fn sink(&self, enabled: bool) -> Value {
-        json!({"type": "http", "url": self.target.url(), "spool_bytes_max": 65_536, "enabled": enabled})
+        json!({"type": "http", "url": self.target.url(), "spool_bytes_max": 65_536, "when_full": "drop", "enabled": enabled})
     }
 
     fn compare(&mut self, cluster: &Cluster) -> Result<usize, String> {

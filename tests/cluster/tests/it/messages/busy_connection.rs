@@ -173,6 +173,10 @@ fn policies(busy: &mut Busy<'_>, subscriber: &mut Client) {
         assert_eq!(busy.publish("denied").unwrap() == NOT_AUTHORIZED, action == "pub");
 
         busy.delete("policies/deny");
+        if action == "sub" {
+            // The suspension has closed the connection.
+            *subscriber = Client::clean(busy.cluster, 0, "observer").subscribed(TOPIC, 1, &[]);
+        }
         assert_eq!(busy.publish(action), Ok(0));
         assert_receives(subscriber, &[action; 2]);
     }

@@ -66,7 +66,7 @@ pub(in crate::statements) const ROWS: &[Statement] = &[
         "MQTT-3.3.5-2",
         "An unauthorized PUBLISH is either acknowledged or closes the connection.",
         not_allowed,
-        Silent(kind::PUBACK),
+        NeverCloses,
     ),
     v3("MQTT-4.3.1-1", "A message at QoS 0 arrives with QoS 0 and DUP 0.", at_0, SpoilsEnd(kind::PUBLISH)),
     v5("MQTT-4.3.1-1", "A message at QoS 0 arrives with QoS 0 and DUP 0.", at_0, SpoilsEnd(kind::PUBLISH)),

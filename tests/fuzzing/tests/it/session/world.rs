@@ -445,13 +445,13 @@ impl World {
             }
             0 | 1 => (PublishOutcome::Accepted { matched: which == 0 }, ReasonCode::Success),
             2 if v5 => (PublishOutcome::NotAuthorized, ReasonCode::NotAuthorized),
-            2 => (PublishOutcome::NotAuthorized, ReasonCode::Success),
             3 if v5 => (PublishOutcome::NoReceiver, ReasonCode::NoMatchingSubscribers),
             3 => (PublishOutcome::NoReceiver, ReasonCode::Success),
             4 if v5 => (PublishOutcome::Failed, ReasonCode::UnspecifiedError),
-            4 => {
+            2 | 4 => {
                 let receipt = Receipt { packet_id: id, exactly_once };
-                let effects = self.handle(Event::Published { receipt, outcome: PublishOutcome::Failed });
+                let outcome = if which == 2 { PublishOutcome::NotAuthorized } else { PublishOutcome::Failed };
+                let effects = self.handle(Event::Published { receipt, outcome });
                 self.handing.remove(&id);
                 return self.expect_end("a failure without a code", &effects);
             }

@@ -62,7 +62,7 @@ async fn records_that_can_never_be_published_become_dead_letters_and_block_no_ot
 
     let state = world.state();
     let expected =
-        [(1, "topic"), (2, "levels"), (3, "topic_bytes"), (5, "payload_bytes"), (6, "packet_bytes"), (4, "offline")];
+        [(1, "topic"), (2, "levels"), (3, "topic_bytes"), (5, "payload_bytes"), (6, "packet_bytes"), (4, "no session")];
     assert_eq!(state.dead_letters.len(), expected.len());
 
     for (letter, (number, reason)) in state.dead_letters.iter().zip(expected) {

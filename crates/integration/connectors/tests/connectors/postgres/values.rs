@@ -95,7 +95,7 @@ pub(super) async fn a_field_that_has_lost_its_column_is_reported(target: &Target
     target.sql("ALTER TABLE migrated RENAME b TO c");
 
     for mut sink in sinks {
-        assert_eq!(send(&mut *sink, &stream([r#"{"a":1,"b":2}"#])).await, []);
+        assert_eq!(send(&mut *sink, &stream([r#"{"a":1,"b":2}"#])).await.len(), 1, "the record is rejected");
         assert!(observer.1.lock().unwrap().take().unwrap().contains("output \"b\""));
     }
 }

@@ -116,15 +116,16 @@ impl ClientRefresher {
         // An inbox has only the rules for subscriptions, so a comparison would miss a change that affects the will.
         let is_from_inbox = original.login.is_none();
         let is_outdated = is_from_inbox || !login.is_replicated();
-        if is_outdated {
-            self.recheck_subscriptions(client);
-        }
+        let must_close = is_outdated && self.recheck_subscriptions(client);
 
         // The will must change before the connection closes, which triggers it.
         let is_will_current =
             !is_outdated || self.wills.replace_owner(&client.id, client.epoch, &identity).await.is_some();
         if let Location::Connected(connection) = &client.location {
             self.enforce(connection, &identity.account, rejection.as_deref());
+            if must_close {
+                connection.request_close(CloseReason::NotAuthorized);
+            }
         }
 
         if is_outdated {
@@ -143,10 +144,10 @@ impl ClientRefresher {
         })
     }
 
-    fn recheck_subscriptions(&self, client: &Client) {
+    fn recheck_subscriptions(&self, client: &Client) -> bool {
         match &client.location {
             Location::Connected(connection) => self.access.update_subscriptions(connection),
-            Location::Inbox => {}
+            Location::Inbox => false,
         }
     }
 

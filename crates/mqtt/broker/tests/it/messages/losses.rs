@@ -21,7 +21,7 @@ fn losses(world: &World, client: &str) -> String {
 }
 
 #[tokio::test]
-async fn an_mqtt_3_message_that_cannot_be_retained_is_still_delivered() {
+async fn an_mqtt_3_message_that_cannot_be_retained_is_rejected() {
     let store = Arc::new(FakeRetained::default());
     let world = World::with(Extensions { retained: Some(store.clone()), ..Extensions::default() });
     let client = mqtt_3_client(&world).await;
@@ -31,14 +31,15 @@ async fn an_mqtt_3_message_that_cannot_be_retained_is_still_delivered() {
     for error in [RetainError::LimitReached, RetainError::TooLarge] {
         *store.refuse.lock().unwrap() = Some(error);
         let outcome = world.broker.publisher.publish(client.connection(), &message, None).outcome().await;
-        assert_eq!(outcome, PublishOutcome::Accepted { matched: true });
-        assert_eq!(topics(client.connection()), ["t"]);
+        assert_eq!(outcome, PublishOutcome::RetainedLimit);
+        assert!(topics(client.connection()).is_empty());
     }
 }
 
 #[tokio::test]
 async fn a_denied_publish_is_lost_only_if_it_is_acknowledged_and_has_a_persistent_recipient() {
-    let (world, _tasks) = node_with(BrokerConfig::default(), &Arc::new(FakeInboxes::default())).await;
+    let config = BrokerConfig { acknowledges_denied_publishes: true, ..BrokerConfig::default() };
+    let (world, _tasks) = node_with(config, &Arc::new(FakeInboxes::default())).await;
     let old = mqtt_3_client(&world).await;
     let new = world.connect("new").await;
     let publish = |from: &HeldClaim, qos| world.publish(from.connection(), &message_at("forbidden/t", qos));

@@ -101,7 +101,7 @@ async fn a_shared_message_without_a_local_member_is_retried_on_other_nodes() {
         vec![(Destination::Local, false), (peer(2), false), (peer(3), true), (peer(4), true)];
     assert_eq!(publish(&world, &from, "s").await, ACCEPTED);
     assert_eq!(dispatched(&world), [2, 3]);
-    assert_eq!(topics(member.connection()), ["s"], "the one before");
+    assert_eq!(member.connection().close_reason(), Some(rollcall_session::CloseReason::QuotaExceeded));
 }
 
 #[tokio::test]

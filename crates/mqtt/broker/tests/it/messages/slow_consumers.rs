@@ -23,7 +23,8 @@ const ACCEPTED: PublishOutcome = PublishOutcome::Accepted { matched: true };
 
 /// A world in which a queue of more than four messages presses, and eight fill it.
 async fn world() -> (World, HeldClaim, HeldClaim) {
-    let world = World::new(BrokerConfig { client_queue_messages: 8, ..BrokerConfig::default() });
+    let queue_policy = QueuePolicy::DropNewest;
+    let world = World::new(BrokerConfig { client_queue_messages: 8, queue_policy, ..BrokerConfig::default() });
     let consumer = world.connect("consumer").await;
     world.subscribe_at(&consumer, "t", QoS::AtLeastOnce);
     let publisher = world.connect("publisher").await;

@@ -22,7 +22,8 @@ fn a_renamed_column_is_reported() {
     let (code, text) = test();
     assert!(code == Some(0) && text.contains("warning: no column takes the output \"firmware\""), "{text}");
     run(&cluster, 0, &["pub", "in", "1.11", "--url", &url]);
-    let status = await_sink(&cluster, "db", RECOVERY, |status| status["incomplete_rows"] == 1);
+    let status = await_sink(&cluster, "db", RECOVERY, |status| status["incomplete_rows"] == 1 && status["dead"] == 1);
+    assert_eq!(server.query("SELECT count(*) FROM versions"), "1");
     assert!(status["problems"].to_string().contains("firmware"), "{status}");
     assert!(await_alarm(&cluster, "sink_discarding_values", "db").contains("firmware"));
 }

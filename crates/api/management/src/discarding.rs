@@ -1,7 +1,12 @@
 //! Rejects a deletion that would discard undelivered messages, unless the caller confirms it.
 
-use super::resources::{self, RECORDS_DISCARDED};
-use crate::{call::Call, resources::problems::DetailedProblem};
+use crate::{
+    call::Call,
+    check::{
+        NOT_CHECKED,
+        resources::{self, RECORDS_DISCARDED},
+    },
+};
 use actix_http::StatusCode;
 use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::ManagedChange;
@@ -17,8 +22,8 @@ const CONFIRMATION: &str = "discard_records=true";
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Call this before the deletion of a user, a sink or a source.
-pub(crate) async fn ensure_confirmed(call: &Call<'_>, change: &ManagedChange) -> Result<(), DetailedProblem> {
+/// Call this before the deletion of a user, a sink or a source. The error is the detail of [`RECORDS_PENDING`].
+pub(crate) async fn ensure_confirmed(call: &Call<'_>, change: &ManagedChange) -> Result<(), String> {
     if call.review.is_dry_run()
         || call.query.as_deref().is_some_and(|all| all.split('&').any(|one| one == CONFIRMATION))
     {
@@ -34,10 +39,9 @@ pub(crate) async fn ensure_confirmed(call: &Call<'_>, change: &ManagedChange) ->
     }
 
     call.review.prepare_thoroughly(change, call.caller.name()).await;
-    let may_discard =
-        |finding: &&ChangeFinding| [RECORDS_DISCARDED, super::NOT_CHECKED].contains(&finding.code.as_str());
+    let may_discard = |finding: &&ChangeFinding| [RECORDS_DISCARDED, NOT_CHECKED].contains(&finding.code.as_str());
     let Some(finding) = call.review.findings().iter().find(may_discard) else { return Ok(()) };
 
-    let advice = "To delete them too, add --discard-records (in the API, ?discard_records=true)";
-    Err(DetailedProblem::new(RECORDS_PENDING, format!("nothing was deleted: {}. {advice}", finding.message)))
+    let advice = "To delete them too, use `remove` with --discard-records (in the API, ?discard_records=true)";
+    Err(format!("nothing was deleted: {}. {advice}", finding.message))
 }

@@ -3,9 +3,6 @@
 //! They wait beside the inbox's queue, so that its other subscriptions go on, and join that queue when the subscription
 //! resumes. Those of a shared subscription are parked instead, because any member may take them.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use rollcall_filters::filter_matches;
 
 use crate::command::{Subscription, SuspensionChange};
@@ -15,15 +12,19 @@ use crate::outcome::Outcome;
 use crate::parts::backlog::Backlog;
 use crate::parts::delivery::Delivery;
 use crate::parts::inbox::{Inbox, Slot};
-use crate::queues::NO_DEDUPLICATION_ID;
-use crate::state::InboxState;
+use crate::queues::{NO_DEDUPLICATION_ID, Queues};
+use crate::routing::Routing;
+use crate::snapshot::{KeptMessages, Snapshot};
 
-/// The kept messages of one session by filter. Each subscription that keeps its messages has an entry.
-pub(crate) type KeptMessages = BTreeMap<Arc<str>, Backlog<()>>;
+pub(crate) struct Subscriptions<'a> {
+    pub(crate) stored: &'a mut Snapshot,
+    pub(crate) routing: &'a mut Routing,
+    pub(crate) queues: &'a mut Queues,
+}
 
-impl InboxState {
+impl Subscriptions<'_> {
     pub(crate) fn subscribe(&mut self, slot: Slot, subscriptions: &[Subscription]) -> Option<Outcome> {
-        let outcome = self.routing.subscribe(&mut self.stored, slot, subscriptions);
+        let outcome = self.routing.subscribe(self.stored, slot, subscriptions);
         self.settle_subscriptions(slot);
         outcome
     }
@@ -35,19 +36,39 @@ impl InboxState {
     }
 
     pub(crate) fn change_suspensions(&mut self, slot: Slot, change: &SuspensionChange) -> Option<Outcome> {
-        let outcome = self.routing.change_suspensions(&mut self.stored, slot, change);
+        let outcome = self.routing.change_suspensions(self.stored, slot, change);
         self.settle_subscriptions(slot);
         outcome
     }
 
     /// Adds a message to those of the inbox's first suspended subscription that matches its topic.
     pub(crate) fn keep(&mut self, slot: Slot, topic: &str, delivery: Delivery) {
+        self.expire_kept(slot);
+
         let Some(inbox) = self.stored.inboxes.get(slot) else { return };
         let Some(kept) = self.stored.kept.get_mut(&inbox.client_id) else { return };
 
         if let Some((_, backlog)) = kept.iter_mut().find(|(filter, _)| filter_matches(filter, topic)) {
             self.queues.needed.add_reference(&delivery);
             backlog.push(delivery, ());
+        }
+    }
+
+    /// Deletes the inbox's oldest kept messages, as far as they have expired.
+    pub(crate) fn expire_kept(&mut self, slot: Slot) {
+        let now = self.stored.time;
+        let Some(inbox) = self.stored.inboxes.get(slot) else { return };
+        let Some(kept) = self.stored.kept.get_mut(&inbox.client_id) else { return };
+
+        for backlog in kept.values_mut() {
+            let is_alive = |delivery: &Delivery| delivery.expires_at.is_none_or(|at| at.get() > now.0);
+            let first_alive = backlog.iter_from(0).map(|(delivery, ())| delivery).find(|delivery| is_alive(delivery));
+
+            backlog.remove_below(first_alive.map_or(u64::MAX, |delivery| delivery.number), |delivery| {
+                self.queues.needed.remove_reference(delivery);
+                self.queues.losses.add(Loss::of_client(LossReason::Expired, &inbox.client_id), 1);
+                self.stored.dropped_expired += 1;
+            });
         }
     }
 
@@ -81,7 +102,7 @@ impl InboxState {
         // Two filters can match one topic.
         resumed.sort_by_key(Delivery::log_position);
         for delivery in resumed {
-            self.queues.append(&mut self.stored, slot, delivery, NO_DEDUPLICATION_ID);
+            self.queues.append(self.stored, slot, delivery, NO_DEDUPLICATION_ID);
         }
     }
 
