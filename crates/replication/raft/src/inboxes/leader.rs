@@ -103,9 +103,9 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
     let config = groups.config();
     let fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
     let user_limits = missing_user_limits(groups, hosted);
-    let has_format_11 = has_format_11(groups) || hosted.replica().read().state.state.shared_storage().is_some();
-    let limits = wanted_limits(groups, hosted).map(|(limits, policy)| (in_format(limits, has_format_11), policy));
-    let configured_limits = missing_configured_limits(hosted, in_format(config.inbox_limits, has_format_11));
+    let has_format_11 = has_format_11(groups, hosted);
+    let limits = wanted_limits(groups, hosted);
+    let configured_limits = missing_configured_limits(groups, hosted);
     let pattern_routes = wants_pattern_routes(groups);
     let user_policies = has_format_11.then(|| {
         let resources = groups.cluster().replica.read().state.resources().clone();
@@ -155,8 +155,9 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
 }
 
 /// Reads the cluster state, because [`Groups::can_write_format`] may not reflect its latest change yet.
-fn has_format_11(groups: &Groups) -> bool {
-    groups.cluster().replica.read().state.format_version_in_use() >= formats::WAITING_PUBLISHERS
+fn has_format_11(groups: &Groups, hosted: &HostedInboxes) -> bool {
+    let format = groups.cluster().replica.read().state.format_version_in_use();
+    format >= formats::WAITING_PUBLISHERS || hosted.replica().read().state.state.shared_storage().is_some()
 }
 
 /// Keeps the usage of the other groups, which the broker's maintenance updates.
@@ -179,7 +180,8 @@ fn in_format(limits: InboxLimits, has_format_11: bool) -> InboxLimits {
     InboxLimits { bytes: if needs_limit { DEFAULT_QUEUE_BYTES } else { limits.bytes }, ..limits }
 }
 
-fn missing_configured_limits(hosted: &HostedInboxes, limits: InboxLimits) -> Option<InboxMaintenance> {
+fn missing_configured_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxMaintenance> {
+    let limits = in_format(groups.config().inbox_limits, has_format_11(groups, hosted));
     let applied = hosted.replica().read().state.state.configured_limits();
     (applied != Some(limits)).then_some(InboxMaintenance::SetConfiguredLimits(limits))
 }
@@ -198,7 +200,7 @@ fn wanted_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<(InboxLimits
         limits.group_bytes = follow_default(&default, state.limits().group_bytes, used);
     }
 
-    Some((limits, policy))
+    Some((in_format(limits, has_format_11(groups, hosted)), policy))
 }
 
 /// Returns the next byte limit of a group. It keeps a `current` limit that may be the default, so that a leader that
