@@ -43,5 +43,5 @@ pub(crate) async fn ensure_confirmed(call: &Call<'_>, change: &ManagedChange) ->
     let Some(finding) = call.review.findings().iter().find(may_discard) else { return Ok(()) };
 
     let advice = "To delete them too, use `remove` with --discard-records (in the API, ?discard_records=true)";
-    Err(format!("nothing was deleted: {}. {advice}", finding.message))
+    Err(format!("nothing was deleted: {}. {advice}", finding.message.replace("are discarded", "would be discarded")))
 }

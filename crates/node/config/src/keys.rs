@@ -158,7 +158,7 @@ pub const KEYS: &[Key] = &[
 key("limits.pending_calls", U32, "Maximum pending calls to devices per node, counted where the caller waits."),
 
     key("broker.shared_strategy", STRATEGY, "How a shared subscription's member is chosen across the cluster: in turn, randomly, or by the publishing client, which keeps its member while the membership is unchanged. Use the same value on all nodes."),
-    key("broker.queue_memory_bytes", U63, "Maximum bytes of messages and write buffers in this node's memory for offline or slow clients. The queues of clients that have stopped reading count as full from half of it, and all long queues at the limit. Messages are then dropped, and `rollcall_quota_limited_total{kind=\"queue_memory_bytes\"}` increases. 0 means a quarter of the memory available to the node."),
+    key("broker.queue_memory_bytes", U63, "Maximum bytes of messages and write buffers in this node's memory for offline or slow clients. The queues of clients that have stopped reading count as full from half of it, and all long queues at the limit. `limits.queue_full` then applies, and `rollcall_quota_limited_total{kind=\"queue_memory_bytes\"}` increases. 0 means a quarter of the memory available to the node."),
 
     key("auth.anonymous", ValueKind::Boolean, "Whether clients without credentials are accepted. Loopback only, unless `auth.anonymous_outside_loopback` is set."),
     key("auth.anonymous_outside_loopback", ValueKind::Boolean, "Whether `auth.anonymous` is permitted with listeners outside loopback. Anonymous clients then get only what policies with the user name `${Anonymous}` allow, and no HTTP access."),

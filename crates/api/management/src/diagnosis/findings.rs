@@ -190,7 +190,7 @@ fn full_session_queue(session: &PersistentSession, activity: &ClientActivity) ->
         cause,
         format!(
             "The session's queue {state}. Queued messages: {queued_messages} ({queued_bytes} bytes). Dropped messages: \
-         {dropped_messages}.{} Raise a limit with `rollcall limits set`.",
+         {dropped_messages}.{} Raise a limit with `rollcall limits set`, or in the user's `user-limits` if it has any.",
             limits.concat()
         ),
     ))

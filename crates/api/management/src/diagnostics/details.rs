@@ -12,7 +12,7 @@ use crate::{
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use rollcall_api_model::{ClientDetails, OpenConnection, RecentConnection, Traffic};
+use rollcall_api_model::{ClientDetails, Finding, OpenConnection, RecentConnection, Traffic};
 use rollcall_contracts::{ConnectionRecord, ConnectionTraffic, ControlError, PacketCounts, RefusalQuery, wall_clock};
 use rollcall_http_gateway::{data_plane::presence::presence_response, error_response::Problem, response::json};
 use rollcall_types::ClientId;
@@ -22,6 +22,8 @@ use tokio::time::timeout;
 const REFUSALS_MAX: usize = 50;
 /// A part that takes longer is reported as unavailable, so that the other parts are still shown.
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
+
+const QUEUE_FILLING: &str = "queue_filling";
 
 fn open_connection(node: String, record: &ConnectionRecord, traffic: Option<ConnectionTraffic>) -> OpenConnection {
     let counts = |PacketCounts { messages, packets, bytes }| Traffic { messages, packets, bytes };
@@ -68,10 +70,11 @@ pub(crate) async fn gather(call: &Call<'_>, id: ClientId) -> Result<ClientDetail
             part("queue", deps.diagnostics.queued_messages(&id, queue::LIMIT_DEFAULT).map(session_part)),
             part("refusals", deps.refusals.refusals(&denials).never_error()),
             part("connections", deps.diagnostics.client_activity(&id).never_error()),
+            part("alarms", deps.alarms.list().never_error()),
         )
     };
 
-    let (presence, session, subscriptions, will, queue, refusals, activity) = call.in_runtime(parts).await;
+    let (presence, session, subscriptions, will, queue, refusals, activity, alarms) = call.in_runtime(parts).await;
 
     let mut unavailable = Vec::new();
     let presence = available(presence, &mut unavailable).filter(|presence| presence.client.is_some());
@@ -91,6 +94,13 @@ pub(crate) async fn gather(call: &Call<'_>, id: ClientId) -> Result<ClientDetail
         && let Ok(Some(finding)) = call.read_state(|state| removed_user::finding(state, &client.facts))
     {
         findings.insert(0, finding);
+    }
+
+    // Only the leader of the session's inbox group knows how far its queue can grow.
+    let alarms = available(alarms, &mut Vec::new()).map_or_default(|listed| listed.alarms);
+    let filling = alarms.into_iter().find(|alarm| alarm.name == QUEUE_FILLING && alarm.subject == id.as_str());
+    if let Some(alarm) = filling {
+        findings.insert(0, Finding { cause: QUEUE_FILLING.to_owned(), message: alarm.message, at: None });
     }
 
     let open = activity.connections.iter().find(|(_, record)| record.end.is_none());

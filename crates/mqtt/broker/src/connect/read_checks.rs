@@ -20,6 +20,7 @@ pub(super) struct ReadCheckSelector {
     every_topic: Arc<ReadChecks>,
     resumed_login: Arc<ReadChecks>,
     new_login: Arc<ReadChecks>,
+    point_to_point: Arc<ReadChecks>,
 }
 
 impl ReadCheckSelector {
@@ -29,6 +30,7 @@ impl ReadCheckSelector {
             every_topic: read_checks(resources, shared, ReadCheckScope::EveryTopic),
             resumed_login: read_checks(resources, shared, ReadCheckScope::ResumedLogin),
             new_login: read_checks(resources, shared, ReadCheckScope::NewLogin),
+            point_to_point: read_checks(resources, shared, ReadCheckScope::PointToPoint),
         }
     }
 
@@ -48,14 +50,10 @@ impl ReadCheckSelector {
             return Some(self.every_topic.clone());
         }
 
-        // Point-to-point messages arrive without a subscription, so the check at SUBSCRIBE does not cover them.
-        if account.role == Role::Viewer {
-            return Some(self.resumed_login.clone());
-        }
-
+        let is_viewer = account.role == Role::Viewer;
         match account.login {
-            None => None,
-            Some(_) if is_resumed => Some(self.resumed_login.clone()),
+            None => is_viewer.then(|| self.point_to_point.clone()),
+            Some(_) if is_resumed || is_viewer => Some(self.resumed_login.clone()),
             Some(_) => Some(self.new_login.clone()),
         }
     }

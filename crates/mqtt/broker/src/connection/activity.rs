@@ -118,7 +118,10 @@ impl Undelivered {
             UndeliveredCause::NoSubscriber => {
                 ("no_subscriber", "was discarded because no subscription matched it; check the topic for a typo")
             }
-            UndeliveredCause::NoReceiver => ("no_receiver", "was discarded because the addressed client is offline"),
+            UndeliveredCause::NoReceiver => (
+                "no_receiver",
+                "was discarded because the addressed client is offline and has no session that queues it",
+            ),
             UndeliveredCause::OverQuota => (
                 "over_quota",
                 "exceeded limits.messages_per_second or limits.client_messages_per_second and was not delivered",
@@ -132,9 +135,10 @@ impl Undelivered {
             UndeliveredCause::NotSubscribed => {
                 ("not_subscribed", "was a call to this client, and matched none of its filters; check them for a typo")
             }
-            UndeliveredCause::QueueFull => {
-                ("subscriber_queue_full", "was rejected because a subscriber's queue is full")
-            }
+            UndeliveredCause::QueueFull => (
+                "subscriber_queue_full",
+                "had to wait or was rejected, because a subscriber's queue is full; see `rollcall alarms`",
+            ),
             UndeliveredCause::SpoolFull => ("spool_full", "was rejected because a sink's spool is full"),
         };
 

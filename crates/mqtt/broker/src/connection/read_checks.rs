@@ -3,7 +3,12 @@
 //! The check that counts happens when a message leaves the session's queue, because every message passes there and the
 //! policies may have changed since it was queued. Earlier checks only keep forbidden messages out of the queues.
 
-use crate::{client_session::ClientSession, connection::Connection, metrics::DropReason, permissions::Permissions};
+use crate::{
+    client_session::ClientSession,
+    connection::Connection,
+    metrics::DropReason,
+    permissions::{Permissions, target_client},
+};
 use rollcall_contracts::{Admission, LossReason, filter_matches};
 use rollcall_session::{Delivery, OutgoingPublish};
 use rollcall_types::{QoS, Subscription, split_shared};
@@ -18,6 +23,8 @@ pub(crate) enum ReadCheckScope {
     ResumedLogin,
     /// The same check, once a refresh has changed the login.
     NewLogin,
+    /// A point-to-point message arrives without a subscription, so the check at SUBSCRIBE does not cover it.
+    PointToPoint,
 }
 
 type ListSubscriptions = Box<dyn Fn(&Arc<ClientSession>) -> Vec<Subscription> + Send + Sync>;
@@ -86,6 +93,7 @@ impl Connection {
         // A new login needs no check until a refresh has changed it.
         let is_login_unchanged = || self.account.login.as_ref().is_none_or(|login| login.version() == 0);
         if (checks.scope == ReadCheckScope::NewLogin && is_login_unchanged())
+            || (checks.scope == ReadCheckScope::PointToPoint && target_client(&delivery.message.topic).is_none())
             || self.check_read(checks, &delivery.message.topic, delivery.qos)
         {
             return false;

@@ -43,7 +43,7 @@ impl QueueCheck {
     }
 
     #[inline]
-    fn rejects(&self) -> bool {
+    pub(super) fn rejects(&self) -> bool {
         self.session_limits.queue_policy() == QueuePolicy::Reject
     }
 

@@ -348,6 +348,12 @@ impl Publisher {
                 // At least one queue is full.
                 Some(true) => {
                     this.metrics.record_limit_hit("queue_full");
+
+                    // A message that waits is never recorded as rejected.
+                    if let Some(connection) = from.connection().filter(|_| !this.queue_check.rejects()) {
+                        connection.record_finding(UndeliveredCause::QueueFull, &message.topic);
+                    }
+
                     PublishProgress::Complete(PublishOutcome::QueueFull { may_have_happened: false })
                 }
                 // An inbox group did not respond.

@@ -148,7 +148,7 @@ fn alarm(metric: Metric, label: &str, Streak { began, last_increase, count }: &S
 
     if metric == Metric::QueueFullDrops {
         let message = format!(
-            "full session queues have dropped {count} messages; see `$events/session_queue_full`, the log, or for persistent sessions `rollcall sessions list`; raise their limits with `rollcall limits set`"
+            "full session queues have dropped {count} messages; see `$events/session_queue_full`, the log, or for persistent sessions `rollcall sessions list`; raise their limits with `rollcall limits set`, or in their users' `user-limits`"
         );
         return Some(Alarm::new(AlarmKind::QueueDropping, message));
     }

@@ -107,8 +107,8 @@ fn storage_alarm(group: InboxGroup, groups: usize, report: &FillReport, now: Clu
 
     let largest = report.largest.as_ref().map_or_default(|queue| format!("; largest queue: {}", describe(queue)));
     let message = format!(
-        "sessions and their messages use {} bytes of {resource}, and long queues are full at {}; {group} stores {} of at \
-         most {} sessions, and refuses further ones; {remedy}{}{largest}",
+        "sessions and their messages use {} bytes of {resource}, and long queues share at most {}; {group} stores {} sessions, \
+         and refuses new ones from {} on; {remedy}{}{largest}",
         storage.used,
         storage.limit,
         sessions.used,
@@ -131,7 +131,7 @@ fn describe_offline(report: &FillReport, now: ClusterTime) -> String {
     });
 
     format!(
-        "; its offline sessions hold {messages} messages ({bytes} bytes) in {sessions} queues, the longest absent are {}, \
+        "; its {sessions} offline sessions hold {messages} messages ({bytes} bytes), the longest absent are {}, \
          and `rollcall sessions remove --offline-for DURATION` removes abandoned ones",
         absent.collect::<Vec<_>>().join(", ")
     )

@@ -57,7 +57,8 @@ impl SinkSpools {
     /// A dead letter that returns to the sink is not accepted a second time.
     #[must_use]
     pub fn accepted(&self) -> u64 {
-        self.main.tail.sequence - self.dead.moved + self.main.dropped
+        let restored_dead = self.dead.tail.sequence.saturating_sub(self.main.moved + self.retries.moved);
+        self.main.tail.sequence + restored_dead - self.dead.moved + self.main.dropped
     }
 
     /// Counts the records that have left the main spool, and neither wait for a retry nor have failed or expired.

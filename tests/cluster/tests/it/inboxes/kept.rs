@@ -105,6 +105,10 @@ fn an_abandoned_session_holds_up_only_its_own_publishers_until_one_command_remov
         let alarms = get(&cluster, "alarms").to_string();
         if alarms.contains("`rollcall sessions remove abandoned`") { Ok(()) } else { Err(alarms) }
     });
+    for (id, cause) in [("abandoned", "queue_filling"), ("device", "subscriber_queue_full")] {
+        assert_eq!(get(&cluster, &format!("clients/{id}/details"))["findings"][0]["cause"], cause);
+    }
+
     run(&cluster, &["sessions", "remove", "abandoned"]);
 
     for publisher in [&mut device, &mut newer] {
@@ -165,8 +169,8 @@ fn a_wrong_policy_costs_a_persistent_subscriber_no_message(cluster: &Cluster) {
     let backend = persistent(Version::V5, "suspended");
     let mut connection = subscribed(cluster, 0, &backend, "orders", 1);
 
-    let policy = json!({"effect": "deny", "actions": ["sub"], "resources": ["orders"]});
-    let response = call(cluster, (0, ADMIN), "PUT", "policies/wrong", &policy);
+    let policy = json!({"name": "wrong", "effect": "deny", "actions": ["sub"], "resources": ["orders"]});
+    let response = call(cluster, (0, ADMIN), "POST", "policy-changes", &json!({"set": [policy], "place": 0}));
     assert!(response.status < 300, "{}", response.text());
     assert_closed(&mut connection, NOT_AUTHORIZED, WITHIN);
 
@@ -178,6 +182,23 @@ fn a_wrong_policy_costs_a_persistent_subscriber_no_message(cluster: &Cluster) {
     assert_gets(&mut connection, 0..5);
 }
 
+fn a_wrong_role_costs_a_persistent_subscriber_no_message(cluster: &Cluster) {
+    const PASSWORD: &str = "a long enough password";
+
+    let set_role = |role: &str| {
+        let response = call(cluster, (0, ADMIN), "PUT", "users/shop", &json!({"role": role, "password": PASSWORD}));
+        assert!(response.status < 300, "{}", response.text());
+    };
+    set_role("client");
+
+    let backend = persistent(Version::V5, "shop").account(Some("shop"), Some(PASSWORD));
+    subscribed(cluster, 0, &backend, "sales", 1).disconnect().unwrap();
+    publish(cluster, 1, "sales", 1, 0..3);
+    set_role("viewer");
+
+    assert_gets(&mut resume(cluster, 0, &backend), 0..3);
+}
+
 #[test]
 fn sessions_and_subscribers_lose_nothing_unnoticed() {
     let cluster = Cluster::start(Options::server_defaults());
@@ -187,6 +208,7 @@ fn sessions_and_subscribers_lose_nothing_unnoticed() {
     a_denied_mqtt_3_publish_is_not_acknowledged(&cluster);
     a_stalled_clean_subscriber_is_disconnected_at_its_gap(&cluster);
     a_wrong_policy_costs_a_persistent_subscriber_no_message(&cluster);
+    a_wrong_role_costs_a_persistent_subscriber_no_message(&cluster);
 }
 
 #[test]

@@ -219,5 +219,9 @@ fn a_full_spool_takes_wills_and_a_backup_keeps_it_with_its_dead_letters() {
     cluster.wait_ready();
     let status = await_sink(&cluster, "billing", WITHIN, |status| status["dead"] == 1 && status["pending"] == 0);
     assert_eq!(status["delivered"], accepted + wills);
-    assert_eq!(numbers(&target, accepted + wills), Vec::from_iter((0..accepted).chain(1000..1000 + wills)));
+
+    // A sink that restarts repeats the records in flight.
+    let mut seen = std::collections::BTreeSet::new();
+    let first_copies = numbers(&target, accepted + wills).into_iter().filter(|number| seen.insert(*number));
+    assert_eq!(Vec::from_iter(first_copies), Vec::from_iter((0..accepted).chain(1000..1000 + wills)));
 }

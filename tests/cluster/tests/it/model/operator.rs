@@ -59,7 +59,7 @@ impl<'a> Operator<'a> {
 
     pub(super) fn recreate_user(&self) {
         self.shared.history.record(Event::DeletingUser);
-        self.change("DELETE", &format!("users/{TENANT}"), &Value::Null);
+        self.change("DELETE", &format!("users/{TENANT}?discard_records=true"), &Value::Null);
         self.create_user(self.shared.user.load(SeqCst) + 1);
     }
 

@@ -93,10 +93,10 @@ async fn a_shared_message_that_its_member_may_no_longer_read_goes_to_another_mem
     forbid(&world, "t");
     world.broker.access.recheck_all().await;
     assert!(topics(first.connection()).is_empty());
-    first.release(DisconnectReason::NotAuthorized);
 
     world.admission.forbid(None);
     world.subscribe_at(&second, "$share/g/t", QoS::AtLeastOnce);
+    first.release(DisconnectReason::NotAuthorized);
     assert_eq!(next_topic(&second).await, "t");
 }
 
