@@ -295,7 +295,7 @@ mod tests {
             of(session(3, 40, 2)),
             ["The session's queue is full. Queued messages: 3 (40 bytes). Dropped messages: 2. \
               limits.client_queue_messages is 3. limits.client_queue_bytes is 100. Raise a limit with \
-              `rollcall limits set`."]
+              `rollcall limits set`, or in the user's `user-limits` if it has any."]
         );
         assert!(of(session(1, 100, 0))[0].contains("is full"));
         assert!(of(session(1, 90, 4))[0].contains("is full"));

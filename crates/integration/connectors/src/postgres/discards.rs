@@ -46,7 +46,7 @@ impl KnownColumns {
 /// Why a record's row would lack something.
 pub(super) struct Discard {
     pub(super) cause: String,
-    /// False if the rule has found no value, or if the table is filled without the payload. The row is then written.
+    /// False if `columns` selects the values, the rule has found none, or the table is filled without the payload.
     pub(super) is_rejected: bool,
 }
 
@@ -83,7 +83,7 @@ pub(super) fn checked_cells(
 
     let wanted = names.filter(|name| if mapping.is_by_name { known_columns.is_removed(name) } else { lacks_field });
     let lost = without_column(mapping, wanted);
-    let is_rejected = lacks_field || lost.is_some();
+    let is_rejected = mapping.is_by_name && (lacks_field || lost.is_some());
     let cause = if is_unused { Some(unused_payload(mapping)) } else { lost };
 
     Ok((cells, cause.map(|cause| Discard { cause, is_rejected })))
@@ -106,7 +106,7 @@ fn of_output(
     let names = values().filter(|(name, value)| !is_marker(name, value)).map(|(name, _)| &**name);
     let named = names.filter(|name| *name != "payload" && (are_all_named || outputs.names.contains(*name)));
     if !may_omit && let Some(cause) = without_column(mapping, named) {
-        return Some(Discard { cause, is_rejected: true });
+        return Some(Discard { cause, is_rejected: mapping.is_by_name });
     }
 
     let has_reading = values().any(|(name, _)| name != "payload" && outputs.from_payload.contains(&**name));
@@ -123,7 +123,8 @@ fn of_output(
         }
     };
 
-    is_unused.then(|| Discard { cause: unused_payload(mapping), is_rejected: lacks_field && payload.is_some() })
+    let is_rejected = mapping.is_by_name && lacks_field && payload.is_some();
+    is_unused.then(|| Discard { cause: unused_payload(mapping), is_rejected })
 }
 
 /// Returns the named outputs that no record can bring to a column.

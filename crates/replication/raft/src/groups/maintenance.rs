@@ -93,12 +93,12 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<HostedPartition>, metri
     let mut promises = PartitionInvariantChecker::new(&group.replica.read());
     loop {
         // A change of the cluster state may retire a node, so it triggers an immediate check.
-        tokio::select! {
+        let is_periodic = tokio::select! {
             biased;
             () = stop.cancelled() => return gauges.set(false, group.replica.position().index),
-            _ = cluster.changed() => {}
-            () = next_tick(MAINTENANCE_INTERVAL) => {}
-        }
+            _ = cluster.changed() => false,
+            () = next_tick(MAINTENANCE_INTERVAL) => true,
+        };
 
         let leads = group.handle.is_leader();
         gauges.set(leads, group.replica.position().index);
@@ -123,7 +123,7 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<HostedPartition>, metri
             // cause.
             let bound = feed_limit_step(&applied.state.presence, &fences, groups.config().feed_entries_max, now);
             let mut steps: Vec<MaintenanceStep> = bound.into_iter().chain(fences).collect();
-            if !applied.state.presence.owed_wills().is_active() && format >= formats::OWED_WILLS {
+            if is_periodic && !applied.state.presence.owed_wills().is_active() && format >= formats::OWED_WILLS {
                 steps.push(MaintenanceStep::KeepOwedWills);
             }
 

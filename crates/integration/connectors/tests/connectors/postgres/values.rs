@@ -76,7 +76,11 @@ pub(super) async fn a_value_without_a_column_is_reported(target: &Target) {
         let (outputs, batch) = select(dialect, list, message);
         let in_advance = postgres::unused_outputs(&settings, context(), &outputs).await.unwrap();
         let observer = Arc::new(Observer(outputs, Mutex::default()));
-        assert_eq!(send(&mut *postgres::observed_sink(&settings, context(), Some(observer.clone())), &batch).await, []);
+        let rejected = send(&mut *postgres::observed_sink(&settings, context(), Some(observer.clone())), &batch).await;
+
+        // A rule that finds no value, and a list of columns, leave nothing that the sink should have stored.
+        let loses_value = expected.is_some() && *columns == by_name && !list.ends_with("AS celsius");
+        assert_eq!(rejected.len(), usize::from(loses_value), "{list} of {message} into {columns}");
 
         let reported = observer.1.lock().unwrap().take();
         let causes = [&reported, &in_advance].map(|text| text.as_ref().and_then(|text| text.split(';').next()));
@@ -94,8 +98,9 @@ pub(super) async fn a_field_that_has_lost_its_column_is_reported(target: &Target
     sinks[0].check().await.unwrap();
     target.sql("ALTER TABLE migrated RENAME b TO c");
 
-    for mut sink in sinks {
-        assert_eq!(send(&mut *sink, &stream([r#"{"a":1,"b":2}"#])).await.len(), 1, "the record is rejected");
+    // A list of columns omits a field on purpose.
+    for (mut sink, rejected) in sinks.into_iter().zip([1, 0]) {
+        assert_eq!(send(&mut *sink, &stream([r#"{"a":1,"b":2}"#])).await.len(), rejected);
         assert!(observer.1.lock().unwrap().take().unwrap().contains("output \"b\""));
     }
 }
