@@ -1002,7 +1002,7 @@ declare namespace Api {
     "keep_alive_max_s"?: number;
     "messages_per_second"?: number;
     "name"?: string;
-    "queue_full"?: "drop_newest" | "drop_oldest" | "reject";
+    "queue_full"?: "wait" | "drop_newest" | "drop_oldest" | "reject";
     "revision"?: number;
     "session_expiry_max_s"?: number;
     "subscribes_per_second"?: number;

@@ -171,7 +171,7 @@ fn key_schema(key: &str) -> Value {
     };
 
     if key == "queue_full" {
-        let policies = [QueuePolicy::DropNewest, QueuePolicy::DropOldest, QueuePolicy::Reject];
+        let policies = [QueuePolicy::Wait, QueuePolicy::DropNewest, QueuePolicy::DropOldest, QueuePolicy::Reject];
         return json!({"type": "string", "enum": policies, "description": description});
     }
 
