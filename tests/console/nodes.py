@@ -24,6 +24,7 @@ QUEUE_MESSAGES = 20
 PAYLOAD_BYTES = 4096
 LOW_LIMITS = (
     f"messages_per_second = 10000\nconnections = 1000\nclient_queue_messages = {QUEUE_MESSAGES}\n"
+    'queue_full = "drop_newest"\n'
     f"payload_bytes_max = {PAYLOAD_BYTES}\npacket_bytes_max = {PAYLOAD_BYTES}\n"
 )
 
