@@ -149,6 +149,9 @@ impl Driver<'_> {
             }
         }
 
+        // A persistent session keeps the messages of a suspended subscription, so its queue drains only after this.
+        self.operator.lift_denial();
+
         // What is missing now and arrives after the last acknowledgement was held up by it.
         let mut held_up = Violations::default();
 
@@ -174,7 +177,6 @@ impl Driver<'_> {
             }
         }
 
-        self.operator.lift_denial();
         self.shared.history.record(Event::Checkpoint(counters));
         self.update_model();
     }

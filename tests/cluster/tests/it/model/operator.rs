@@ -27,9 +27,8 @@ pub(super) fn start_cluster(queue_full: QueueFull) -> Cluster {
             ("client_takeovers_per_minute", 0),
             ("auth_failures_per_minute", 0),
         ],
-        // The default is left unset, so that those seeds also run against releases without the key.
         variables: match queue_full {
-            QueueFull::DropNewest => &[],
+            QueueFull::DropNewest => &[("ROLLCALL_LIMITS__QUEUE_FULL", "drop_newest")],
             QueueFull::DropOldest => &[("ROLLCALL_LIMITS__QUEUE_FULL", "drop_oldest")],
             QueueFull::Reject => &[("ROLLCALL_LIMITS__QUEUE_FULL", "reject")],
         },
