@@ -20,9 +20,9 @@ pub struct ListenerConfig {
     pub mqtt: Option<SocketAddr>,
     /// The address for MQTT over TLS.
     pub mqtts: Option<SocketAddr>,
-    /// The address for MQTT over WebSocket (path `/mqtt`).
+    /// The address for MQTT over WebSocket.
     pub ws: Option<SocketAddr>,
-    /// The address for MQTT over WebSocket with TLS (path `/mqtt`).
+    /// The address for MQTT over WebSocket with TLS.
     pub wss: Option<SocketAddr>,
     /// The UDP address for MQTT over QUIC.
     pub quic: Option<SocketAddr>,

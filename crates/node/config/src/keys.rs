@@ -98,8 +98,8 @@ pub const KEYS: &[Key] = &[
 
     key("listeners.mqtt", ValueKind::Listener, "MQTT over TCP."),
     key("listeners.mqtts", ValueKind::Listener, "MQTT over TLS."),
-    key("listeners.ws", ValueKind::Listener, "MQTT over WebSocket, path `/mqtt`."),
-    key("listeners.wss", ValueKind::Listener, "MQTT over WebSocket over TLS, path `/mqtt`."),
+    key("listeners.ws", ValueKind::Listener, "MQTT over WebSocket, on any path."),
+    key("listeners.wss", ValueKind::Listener, "MQTT over WebSocket over TLS, on any path."),
     key("listeners.quic", ValueKind::Listener, "MQTT over QUIC, on UDP. The usual port is 14567."),
     key("listeners.http", ValueKind::Listener, "The HTTP data plane: the status query."),
     key("listeners.https", ValueKind::Listener, "The HTTP data plane over TLS."),

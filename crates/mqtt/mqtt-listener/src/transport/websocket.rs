@@ -1,4 +1,4 @@
-//! The WebSocket upgrade (RFC 6455, 4.2) for MQTT (MQTT 5.0, 6): path `/mqtt` or `/`, subprotocol `mqtt`, binary
+//! The WebSocket upgrade (RFC 6455, 4.2) for MQTT (MQTT 5.0, 6): any path, subprotocol `mqtt`, binary
 //! frames. After the upgrade, ntex's WebSocket filter carries the MQTT bytes and rejects text frames.
 
 use ntex::{
@@ -8,8 +8,6 @@ use ntex::{
     ws,
 };
 
-/// The conventional path, and `/` for clients whose URL has no path.
-const PATHS: [&str; 3] = ["/mqtt", "/mqtt/", "/"];
 /// Accepted subprotocols: the one of MQTT-6.0.0-3, and the legacy name that MQTT 3.1 clients send.
 const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 /// The maximum size of the request line and headers.
@@ -22,8 +20,6 @@ const FRAME_OVERHEAD: usize = 64 * 1024;
 pub(crate) enum UpgradeError {
     /// The request is not HTTP, or not a WebSocket upgrade with an MQTT subprotocol.
     BadRequest,
-    /// The path is not one of [`PATHS`].
-    NotFound,
     /// The method is not GET.
     MethodNotAllowed,
     /// The WebSocket version is not 13.
@@ -80,7 +76,6 @@ impl UpgradeError {
     pub(crate) fn http_response(self) -> String {
         let (status, more) = match self {
             UpgradeError::BadRequest => ("400 Bad Request", ""),
-            UpgradeError::NotFound => ("404 Not Found", ""),
             UpgradeError::MethodNotAllowed => ("405 Method Not Allowed", "Allow: GET\r\n"),
             UpgradeError::WrongVersion => {
                 ("426 Upgrade Required", "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n")
@@ -102,7 +97,6 @@ impl UpgradeError {
             UpgradeError::BadRequest => {
                 "this is an MQTT listener; the request must be a WebSocket upgrade with the sub-protocol mqtt"
             }
-            UpgradeError::NotFound => "MQTT over WebSocket is at the path /mqtt",
             UpgradeError::MethodNotAllowed => "a WebSocket upgrade must use the GET method",
             UpgradeError::WrongVersion => "only WebSocket version 13 is supported",
             UpgradeError::TooLong => "the request headers are too large",
@@ -137,15 +131,10 @@ fn parse(head: &str) -> Result<Upgrade, UpgradeError> {
     let mut request = lines.next().unwrap_or_default().split(' ');
     let method = request.next();
 
-    let target = request.next();
-    let version = request.next();
+    // Devices keep the path that they used with another broker.
+    let version = request.nth(1);
     if version != Some("HTTP/1.1") || request.next().is_some() {
         return Err(UpgradeError::BadRequest);
-    }
-
-    let path = target.unwrap_or_default().split('?').next().unwrap_or_default();
-    if !PATHS.contains(&path) {
-        return Err(UpgradeError::NotFound);
     }
 
     if method != Some("GET") {
@@ -191,7 +180,7 @@ mod tests {
     fn a_valid_upgrade_is_accepted() {
         let wanted = Upgrade { key: "dGhlIHNhbXBsZSBub25jZQ==".into(), protocol: "mqtt", forwarded_for: String::new() };
         assert_eq!(parse(GOOD), Ok(wanted.clone()));
-        for path in ["/mqtt?x=1", "/mqtt/", "/", "/?x=1"] {
+        for path in ["/mqtt?x=1", "/ws", "/", "/a/b"] {
             assert_eq!(parse(&GOOD.replace("/mqtt", path)), Ok(wanted.clone()), "{path}");
         }
     }
@@ -208,8 +197,6 @@ mod tests {
     #[test]
     fn an_invalid_upgrade_is_rejected_with_its_status() {
         for (from, to, refused) in [
-            ("GET /mqtt", "GET /mqtt/x", UpgradeError::NotFound),
-            ("GET /mqtt", "GET /MQTT", UpgradeError::NotFound),
             ("GET", "POST", UpgradeError::MethodNotAllowed),
             ("HTTP/1.1", "HTTP/1.0", UpgradeError::BadRequest),
             ("Upgrade: WebSocket", "Upgrade: h2c", UpgradeError::BadRequest),

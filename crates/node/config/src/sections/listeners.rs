@@ -19,10 +19,10 @@ pub struct ListenersConfig {
     /// MQTT over TLS.
     #[serde(with = "address_or_off")]
     pub mqtts: Option<SocketAddr>,
-    /// MQTT over WebSocket, path `/mqtt`.
+    /// MQTT over WebSocket, on any path.
     #[serde(with = "address_or_off")]
     pub ws: Option<SocketAddr>,
-    /// MQTT over WebSocket over TLS, path `/mqtt`.
+    /// MQTT over WebSocket over TLS, on any path.
     #[serde(with = "address_or_off")]
     pub wss: Option<SocketAddr>,
     /// MQTT over QUIC, on UDP.

@@ -168,7 +168,6 @@ async fn a_takeover_is_reported_over_web_socket() {
 async fn requests_that_are_no_upgrade_to_mqtt_are_refused_with_their_status() {
     let world = World::new().await;
     for (request, status) in [
-        (REQUEST.replace("/mqtt", "/other"), "404"),
         (REQUEST.replace("GET", "POST"), "405"),
         (REQUEST.replace("Protocol: mqtt", "Protocol: chat"), "400"),
         (REQUEST.replace("Version: 13", "Version: 12"), "426"),
