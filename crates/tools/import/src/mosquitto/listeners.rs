@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 const IDENTITY_KEYS: &[&str] = &["use_identity_as_username", "use_username_as_clientid"];
+/// These do not concern a client whose certificate is its login.
+const PASSWORD_KEYS: &[&str] = &["use_identity_as_username", "password_file", "allow_anonymous"];
 const TLS_KEYS: &[&str] = &["certfile", "keyfile", "cafile", "require_certificate"];
 /// A listener without one of these would accept more clients or expose more topics.
 const UNSUPPORTED_KEYS: &[&str] = &["mount_point", "psk_hint", "crlfile", "bind_interface"];
@@ -19,9 +21,11 @@ pub(super) struct Listeners<'a> {
     /// The keys of the listeners that require a PROXY protocol header.
     pub(super) proxied: Vec<&'static str>,
     pub(super) tls: Option<&'a Section>,
-    /// The settings of the broker and of the first imported listener.
+    /// The settings of the broker and of one imported listener, which has passwords if any has.
     pub(super) security: Section,
     pub(super) anonymous: bool,
+    /// True if certificates are the logins of the TLS listeners, while the others have passwords.
+    pub(super) has_mixed_logins: bool,
 }
 
 pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) -> Listeners<'a> {
@@ -44,11 +48,9 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
         };
 
         let checked = check(listener).and_then(|address| {
-            let access = [SECURITY_KEYS, IDENTITY_KEYS].concat();
             if addresses.contains_key(transport) {
                 Err(format!("a node has only one {transport} listener"))
-            } else if let Some(key) = imported.first().and_then(|first| difference(&first.settings, settings, &access))
-            {
+            } else if let Some(key) = imported.iter().find_map(|other| access_difference(&other.settings, settings)) {
                 Err(format!("its {key} differs from an imported listener's, and all listeners share access rules"))
             } else if let Some(key) = tls.filter(|_| has_tls).and_then(|first| difference(first, settings, TLS_KEYS)) {
                 Err(format!("its {key} differs from that of the first TLS listener"))
@@ -71,24 +73,46 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
                 if let Some(reason) = lost_ipv6(config, listener, transport, address) {
                     report.differs(&listener.at, reason);
                 }
-
-                if transport.starts_with("ws") {
-                    report.differs(&listener.at, "WebSocket clients must use the path /mqtt");
-                }
             }
             Err(why) => report.skipped(&listener.at, format!("the listener is not imported: {why}")),
         }
     }
 
-    let first = imported.first().copied().or(config.listeners.first());
+    let with_passwords = imported.iter().copied().find(|listener| !logs_in_by_certificate(&listener.settings));
+    let has_mixed_logins = with_passwords.is_some() && tls.is_some_and(logs_in_by_certificate);
+
+    let first = with_passwords.or(imported.first().copied()).or(config.listeners.first());
     let own = first.iter().flat_map(|listener| &listener.settings.0);
     let security = Section(config.broker.0.iter().chain(own).cloned().collect());
     let anonymous = match security.value("allow_anonymous") {
+        // Mosquitto rejects a client without a user name then.
+        _ if security.is_true("use_username_as_clientid") => false,
         Some(value) => value == "true" && !security.is_true("use_identity_as_username"),
         None => config.is_local_only && security.get("password_file").is_none(),
     };
 
-    Listeners { addresses, imported, proxied, tls, security, anonymous }
+    Listeners { addresses, imported, proxied, tls, security, anonymous, has_mixed_logins }
+}
+
+fn logs_in_by_certificate(settings: &Section) -> bool {
+    settings.get("certfile").is_some()
+        && settings.is_true("require_certificate")
+        && settings.is_true("use_identity_as_username")
+}
+
+/// Returns a key that keeps two listeners from sharing their logins and rules.
+fn access_difference(one: &Section, other: &Section) -> Option<&'static str> {
+    // No client of a listener without TLS has a certificate, and every client of the other has one.
+    let is_separate = |tls: &Section, plain: &Section| {
+        logs_in_by_certificate(tls) && plain.get("certfile").is_none() && !plain.is_true("use_identity_as_username")
+    };
+
+    let mut keys = [SECURITY_KEYS, IDENTITY_KEYS].concat();
+    if is_separate(one, other) || is_separate(other, one) {
+        keys.retain(|key| !PASSWORD_KEYS.contains(key));
+    }
+
+    difference(one, other, &keys)
 }
 
 /// Without an IP address, Mosquitto listens on both IP versions. The translation does not, because a node fails to
@@ -177,6 +201,25 @@ mod tests {
             let input = Input { config: Some("m.conf".as_ref()), ..Input::default() };
             let written = plan(&MemoryFiles(&[("m.conf", config.as_str())]), &input).unwrap().configuration.unwrap();
             assert!(written.contains(expected), "{written}");
+        }
+    }
+
+    #[test]
+    fn a_listener_for_certificates_is_imported_beside_one_for_passwords() {
+        let plain = "listener 1883\npassword_file users\n";
+        let tls =
+            "listener 8883\ncertfile a\nkeyfile b\ncafile c\nrequire_certificate true\nuse_identity_as_username true\n";
+
+        for config in [format!("{plain}{tls}"), format!("per_listener_settings true\n{tls}{plain}")] {
+            let input = Input { config: Some("m.conf".as_ref()), clear_passwords: true, ..Input::default() };
+            let planned = plan(&MemoryFiles(&[("m.conf", config.as_str()), ("users", "ada:secret")]), &input).unwrap();
+            assert_eq!(planned.users.len(), 1, "{config}");
+
+            let written = planned.configuration.unwrap();
+            for expected in ["0.0.0.0:1883", "0.0.0.0:8883", "client_ca_file", r#"authenticators = ["x509", "users"]"#]
+            {
+                assert!(written.contains(expected), "{written}");
+            }
         }
     }
 

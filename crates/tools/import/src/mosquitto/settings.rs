@@ -85,18 +85,13 @@ pub(super) fn render(
                   messages and failed logins have lower limits; see \"Coming from Mosquitto\" in the manual";
     report.differs(&config.at, reason);
 
-    if let Some(setting) = listeners.security.get("use_identity_as_username").filter(|one| one.value == "true") {
+    let by_certificate = listeners.tls.filter(|_| listeners.has_mixed_logins).unwrap_or(&listeners.security);
+    if let Some(setting) = by_certificate.get("use_identity_as_username").filter(|one| one.value == "true") {
         let reason = "of several common names in a certificate, the last is the user name; Mosquitto takes the first";
         report.differs(&setting.at, reason);
-        lines.push("authenticators = [\"x509\"]".to_owned());
-    }
 
-    if let Some(setting) = listeners.security.get("use_username_as_clientid").filter(|one| one.value == "true") {
-        // The client id rule renames the clients. This key rejects those without a user name, as Mosquitto does.
-        lines.push("bind_client_id = \"username\"".to_owned());
-        let reason = "the client id rule `mosquitto` renames the clients; until it is imported into the cluster, a \
-                      client whose id is not its user name is rejected";
-        report.differs(&setting.at, reason);
+        let authenticators: &[&str] = if listeners.has_mixed_logins { &["x509", "users"] } else { &["x509"] };
+        lines.push(format!("authenticators = {authenticators:?}"));
     }
 
     if let Some(seconds) = number(&config.broker, "sys_interval", UP_TO_16_BITS, report)? {

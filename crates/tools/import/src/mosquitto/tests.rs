@@ -178,10 +178,13 @@ fn a_line_that_names_p2p_allows_it_unless_another_denies_it() {
 
 #[test]
 fn use_username_as_clientid_becomes_a_rule_for_all_users() {
-    let plan = import(&[("m.conf", "listener 1883\nuse_username_as_clientid true\n")]).unwrap();
+    let plan = import(&[("m.conf", "listener 1883\nallow_anonymous true\nuse_username_as_clientid true\n")]).unwrap();
     let [rule] = &plan.resources[..] else { panic!("expected one resource") };
     assert_eq!((rule.kind, &rule.body), ("client-id-rules", &serde_json::json!({"usernames": ["*"]})));
-    assert!(plan.configuration.unwrap().contains("bind_client_id = \"username\""));
+
+    // A binding would reject the generated id of `rollcall pub`.
+    let written = plan.configuration.unwrap();
+    assert!(!written.contains("bind_client_id") && !written.contains("anonymous = true"), "{written}");
 
     assert!(import(&[("m.conf", "listener 1883\nuse_username_as_clientid false\n")]).unwrap().resources.is_empty());
 }
