@@ -50,3 +50,7 @@ pub const WAITING_PUBLISHERS: u8 = 11;
 pub const SPOOL_BACKUPS: u8 = 11;
 /// A partition keeps each will until the shared subscriptions and the retained store have it.
 pub const OWED_WILLS: u8 = 11;
+/// A change of a device identity can require a version of it.
+pub const IDENTITY_TAGS: u8 = 11;
+/// An alert outlasts a change of its rule's thresholds.
+pub const KEPT_ALERTS: u8 = 11;

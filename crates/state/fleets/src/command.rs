@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FleetCommand {
-    /// Replaces definitions of a lower revision.
+    /// Like `Redefine`, but every edit of a rule clears its alerts. For a cluster below format 11.
     Define(Definitions),
     /// Applies the definitions to the next devices. Their deadlines pass as in a tick.
     Scan { through: ClusterTime },
@@ -57,6 +57,8 @@ pub enum FleetCommand {
     RestoreGroups { part: u32, rule: u32, groups: Vec<(Arc<str>, Group)> },
     /// Adds the causes of one rule's fleet-wide alert from a backup. It is a part like those of the groups.
     RestoreCauses { part: u32, rule: u32, causes: Causes },
+    /// Replaces definitions of a lower revision. Added in format 11.
+    Redefine(Definitions),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -39,11 +39,14 @@ impl Evidence<'_> {
         let duration_ms = known.rule.condition.duration_ms();
         match known.rule.condition {
             AlertCondition::Offline { .. } => match self.offline_since(known) {
+                Some(since) if is_open && known.is_premature(since, self.now) => {
+                    Verdict::Clear(ClearReason::RuleChanged)
+                }
                 Some(_) if is_open => Verdict::Keep(None),
                 Some(since) => self.once_due(known.deadline(since), Verdict::Raise { since }),
                 None => Verdict::Clear(ClearReason::Resolved),
             },
-            AlertCondition::Silent { .. } if is_open => self.judge_open_silence(known),
+            AlertCondition::Silent { .. } if is_open => self.judge_open_silence(known, symptoms),
             AlertCondition::Silent { .. } => {
                 let Some(silence) = &symptoms.silence else { return Verdict::Keep(None) };
                 let Some(start) = silence.start(duration_ms, self.now) else { return Verdict::Keep(None) };
@@ -74,10 +77,14 @@ impl Evidence<'_> {
     }
 
     /// The alert outlasts short absences, or a device that keeps reconnecting would raise one per connection.
-    fn judge_open_silence(&self, known: &KnownRule) -> Verdict {
+    fn judge_open_silence(&self, known: &KnownRule, symptoms: &Symptoms) -> Verdict {
         let duration_ms = known.rule.condition.duration_ms();
         if self.published_ms_ago.is_some_and(|ms| ms < duration_ms) {
             return Verdict::Clear(ClearReason::Resolved);
+        }
+
+        if symptoms.silence.as_ref().is_some_and(|silence| known.is_premature(silence.since, self.now)) {
+            return Verdict::Clear(ClearReason::RuleChanged);
         }
 
         let clear = Verdict::Clear(ClearReason::Disconnected);

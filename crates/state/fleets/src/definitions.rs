@@ -59,12 +59,8 @@ impl Selector {
             && (self.users.is_empty() || user.is_some_and(|user| any(&self.users, user)))
     }
 
-    pub(crate) fn matches(
-        &self,
-        client_id: &ClientId,
-        user: Option<&str>,
-        properties: Option<&[(String, String)]>,
-    ) -> bool {
+    #[must_use]
+    pub fn matches(&self, client_id: &ClientId, user: Option<&str>, properties: Option<&[(String, String)]>) -> bool {
         self.properties.iter().all(|wanted| properties.unwrap_or_default().contains(wanted))
             && self.matches_client(client_id.as_str(), user)
     }
@@ -159,6 +155,13 @@ impl AlertRule {
     #[must_use]
     pub fn is_fleet_wide(&self) -> bool {
         self.group || self.options.group_by.is_some() || matches!(self.condition, AlertCondition::OnlineShare { .. })
+    }
+
+    pub(crate) fn differs_only_in_threshold(&self, other: &AlertRule) -> bool {
+        self.name == other.name
+            && self.condition != other.condition
+            && self.condition.name() == other.condition.name()
+            && *self == AlertRule { condition: self.condition, ..other.clone() }
     }
 
     /// Returns how many of these devices the rule covers.

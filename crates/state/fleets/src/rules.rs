@@ -4,7 +4,7 @@ use crate::{
     alert::{Alert, AlertChange, AlertDetails, AlertSubject, ClearReason, OpenAlert},
     catalog::{Catalog, Slot},
     counts::{AlertCounts, Reading},
-    definitions::{AlertRule, Mute},
+    definitions::{AlertCondition, AlertRule, Mute},
     directory::{Context, Directory},
     extension::Extension,
 };
@@ -43,6 +43,7 @@ pub(crate) struct KnownRule {
     pub(crate) key: u32,
     pub(crate) rule: Arc<AlertRule>,
     pub(crate) slot: Slot,
+    /// Also the last change of a duration, if the rule is about offline or silent devices.
     pub(crate) created_at: ClusterTime,
     /// The end of the grace period after the last outage.
     pub(crate) not_before: ClusterTime,
@@ -87,6 +88,19 @@ impl Rules {
                 fleet_alert: None,
                 extension: Extension::default(),
             });
+        }
+    }
+
+    /// Edits the rules of which only a threshold changes, so that their alerts stay open while they hold.
+    pub(crate) fn update_thresholds(&mut self, rules: &[AlertRule], now: ClusterTime) {
+        for known in self.all.iter_mut().filter(|known| known.ended.is_none()) {
+            let Some(edited) = rules.iter().find(|rule| rule.differs_only_in_threshold(&known.rule)) else { continue };
+            known.rule = Arc::new(edited.clone());
+            known.not_before = self.resumed_at.map_or(known.not_before, |at| at.plus_ms(grace_ms(edited)));
+
+            if matches!(edited.condition, AlertCondition::Offline { .. } | AlertCondition::Silent { .. }) {
+                known.created_at = now;
+            }
         }
     }
 
@@ -142,6 +156,11 @@ impl KnownRule {
         let due = since.plus_ms(self.rule.condition.duration_ms());
         let [newest, .., oldest] = self.outages;
         due.max(if due < oldest { newest.plus_ms(GRACE_MS_MIN) } else { self.not_before })
+    }
+
+    /// Returns true if the duration was raised after a condition began, which has not lasted that long yet.
+    pub(crate) fn is_premature(&self, since: ClusterTime, now: ClusterTime) -> bool {
+        since < self.created_at && now.since(since) < self.rule.condition.duration_ms()
     }
 
     fn end(&mut self, reason: ClearReason, cx: &mut Context<'_>) {

@@ -116,6 +116,12 @@ impl FleetState {
         let now = cx.directory.now();
         match command {
             FleetCommand::Define(definitions) => self.define(definitions, cx),
+            FleetCommand::Redefine(definitions) => {
+                if definitions.revision > self.revision() {
+                    self.rules.update_thresholds(&definitions.rules, now);
+                }
+                self.define(definitions, cx);
+            }
             FleetCommand::Scan { through } => self.scan(Cause::Tick { through: through.min(now) }, cx),
             FleetCommand::Tick { through } => self.tick(through.min(now), cx),
             FleetCommand::Resume => {

@@ -261,8 +261,9 @@ fn apply_rules(
         if let Verdict::Clear(reason) = verdict {
             known.close(alert, subject(), reason, cx);
 
-            // After an HTTP publish, a quiet connection needs a new timer, because its node reports nothing more.
-            if reason == ClearReason::Resolved
+            // After an HTTP publish or a raised threshold, the device needs a new timer, because nothing else reports it.
+            if matches!(reason, ClearReason::Resolved | ClearReason::RuleChanged)
+                && known.ended.is_none()
                 && let Verdict::Keep(until) = evidence.judge(known, symptoms, false)
             {
                 due = earlier(due, until);

@@ -148,6 +148,7 @@ fn leading_term(hosted: &HostedPartition) -> Option<u64> {
 fn due_commands(client: &FleetClient, hosted: &HostedPartition, now: ClusterTime) -> Vec<FleetCommand> {
     let wanted = client.current();
     let mutes = current_mutes(&client.groups, &wanted);
+    let keeps_alerts = client.groups.can_write_format(rollcall_types::formats::KEPT_ALERTS);
     let lacks_details = hosted.replica().read().state.fleets.lacks_details(&client.groups.config().console_url);
     if lacks_details {
         return vec![client.details_command()];
@@ -156,7 +157,8 @@ fn due_commands(client: &FleetClient, hosted: &HostedPartition, now: ClusterTime
     let applied = hosted.replica().read();
     let state = &applied.state;
     if state.fleets.revision() < wanted.revision && !(state.fleets.is_unused() && wanted.fleets.is_empty()) {
-        return vec![FleetCommand::Define(Definitions { mutes, ..Definitions::clone(&wanted) })];
+        let define = if keeps_alerts { FleetCommand::Redefine } else { FleetCommand::Define };
+        return vec![define(Definitions { mutes, ..Definitions::clone(&wanted) })];
     }
 
     if state.fleets.revision() == wanted.revision && mutes != state.fleets.mutes() {

@@ -107,6 +107,24 @@ fn a_connect_in_the_millisecond_of_the_deadline_does_not_disable_later_alerts() 
 }
 
 #[test]
+fn a_new_threshold_keeps_the_alerts_that_still_hold() {
+    let mut world = World::with_rule(OFFLINE);
+    world.flap("old");
+    assert_eq!(world.after(100), "old raised");
+    world.flap("recent");
+    assert_eq!(world.after(60), "recent raised");
+
+    world.define(|it| it.rules[0].condition = AlertCondition::Offline { for_s: 30 });
+    assert_eq!(world.after(0), "");
+
+    world.define(|it| it.rules[0].condition = AlertCondition::Offline { for_s: 120 });
+    assert_eq!([world.after(59), world.after(1)], ["recent rule_changed", "recent raised"]);
+
+    world.connect("old");
+    assert_eq!(world.after(0), "old resolved");
+}
+
+#[test]
 fn new_and_edited_rules_apply_to_devices_that_are_already_offline() {
     let mut world = World::default();
     world.flap("a");

@@ -66,7 +66,7 @@ impl Oracle {
                 let ms = u64::from(for_s) * 1000;
                 let earliest = self.resumed_at.map_or(0, |at| at + GRACE_MS);
                 let offline = world.clients.connections.get(key.1.as_str()).filter(|it| it.ended.is_some());
-                offline.is_some_and(|it| is_open || now >= earliest.max(it.since.0 + ms))
+                offline.is_some_and(|it| now >= it.since.0 + ms && (is_open || now >= earliest))
             }
             AlertCondition::Flapping { count, window_s } => {
                 let times = self.disconnects.get(key).into_iter().flatten();
@@ -115,10 +115,15 @@ impl Oracle {
 
                 // Fleets share a device's disconnects, which would make one fleet's alerts depend on another's rules.
                 let new = rule(name, if name == "f" { random.pick(&[flapping, offline]) } else { offline });
-                if !world.definitions.rules.contains(&new) {
+
+                // The disconnects that an edited flapping rule knows depend on when they were last trimmed.
+                if new.condition != offline {
                     self.remove_rules(world, &new.name);
-                    world.define(|it| it.rules.push(new));
+                    world.define(|_| {});
                 }
+
+                world.definitions.rules.retain(|rule| rule.name != new.name);
+                world.define(|it| it.rules.push(new));
             }
             5 => {
                 let client_id = random.pick(&[None, Some(client)]).map(str::to_owned);

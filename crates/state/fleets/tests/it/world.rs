@@ -116,7 +116,7 @@ impl World {
     pub(crate) fn define(&mut self, edit: impl FnOnce(&mut Definitions)) {
         edit(&mut self.definitions);
         self.definitions.revision += 1;
-        self.apply(FleetCommand::Define(self.definitions.clone()));
+        self.apply(FleetCommand::Redefine(self.definitions.clone()));
     }
 
     pub(crate) fn connect(&mut self, client: &str) {
