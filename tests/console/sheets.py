@@ -1,4 +1,4 @@
-"""The import of a sheet of devices."""
+"""The import of a sheet of devices, and other changes that must not surprise."""
 
 from typing import TYPE_CHECKING
 
@@ -53,4 +53,65 @@ def imports_a_sheet(t: Context) -> None:
         t.call("DELETE", f"users/scale-{n}")
 
 
-ALL = (imports_a_sheet,)
+def chooses_columns_and_accepts_harm(t: Context) -> None:
+    browser = t.browser
+    t.call("PUT", "users/lifts", {"password": "the stored one", "role": "client"})
+    browser.go("devices/import")
+
+    choose(t, "Serial number;Account;Secret\r\nlift-1;lifts;an outdated one\r\n")
+    browser.shows("[aria-label=Mistakes]", "choose the column of the client ids")
+    for column, meaning in ("Serial number", "client_id"), ("Account", "username"), ("Secret", "password"):
+        browser.one(f"[aria-label='What the column {column} becomes'] [value={meaning}]").click()
+
+    browser.shows("main", "replaces the password of 1 user")
+    browser.one("[name=accept]").click()
+    browser.click("Import 1 device")
+    browser.shows("main", "The import is complete")
+    assert t.call("GET", "device-identities/lift-1")["username"] == "lifts"
+
+    t.call("DELETE", "device-identities/lift-1")
+    t.call("DELETE", "users/lifts")
+
+
+def asks_before_a_device_leaves_its_fleet(t: Context) -> None:
+    browser = t.browser
+    t.call("PUT", "device-identities/crane-1", {"keyless": True, "properties": [{"name": "yard", "value": "east"}]})
+    t.call("PUT", "fleets/cranes", {"properties": {"yard": "east"}})
+    browser.go("identities?prefix=crane")
+
+    browser.click("Edit identity crane-1")
+    browser.fill("dialog", properties="yard=west")
+    browser.click("Save", "dialog")
+    browser.shows("dialog", 'from the fleet "cranes"')
+    assert t.call("GET", "device-identities/crane-1")["properties"][0]["value"] == "east"
+
+    browser.submit("Save anyway")
+    browser.shows("table", "yard=west")
+
+    t.call("DELETE", "fleets/cranes")
+    t.call("DELETE", "device-identities/crane-1")
+
+
+def keeps_a_concurrent_change_of_a_user(t: Context) -> None:
+    browser = t.browser
+    t.call("PUT", "users/clerk", {"password": "a long enough password", "role": "operator"})
+    browser.go("users?search=clerk")
+    browser.click("Edit user clerk")
+    browser.one("dialog [name=role]")
+
+    t.call("PUT", "users/clerk", {"role": "client"})
+    browser.fill("dialog", role="viewer")
+    browser.click("Save", "dialog")
+    browser.shows("dialog [role=alert]", "changed after you opened it")
+    browser.click("Cancel", "dialog")
+
+    assert t.call("GET", "users/clerk")["role"] == "client"
+    t.call("DELETE", "users/clerk")
+
+
+ALL = (
+    imports_a_sheet,
+    chooses_columns_and_accepts_harm,
+    asks_before_a_device_leaves_its_fleet,
+    keeps_a_concurrent_change_of_a_user,
+)

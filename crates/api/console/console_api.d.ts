@@ -263,9 +263,11 @@ declare namespace Api {
   type ChangeAction = "create" | "update" | "delete";
   type ChangeFinding = {
     "code": string;
+    "count"?: number | null;
     "field": string;
     "message": string;
     "name": string;
+    "needs_consent"?: boolean;
     "section": string;
     "severity": string;
   };
@@ -426,6 +428,7 @@ declare namespace Api {
     "draining": boolean;
   };
   type DryRun = {
+    "confirm": string;
     "findings": Array<Api.ChangeFinding>;
   };
   type Effect = "allow" | "deny";
@@ -749,6 +752,7 @@ declare namespace Api {
   type GivenSessionRemoval = {
     "after"?: string | null;
     "all"?: boolean;
+    "as_of"?: number | null;
     "client_id"?: string | null;
     "dry_run"?: boolean;
     "offline_for_s"?: number | null;
@@ -1507,6 +1511,7 @@ declare namespace Api {
     "unanswered": Array<string>;
   };
   type RemovedSessions = {
+    "as_of": number;
     "examples": Array<string>;
     "next"?: string | null;
     "queued_bytes": number;
@@ -1782,7 +1787,8 @@ declare namespace Api {
     "errors": Array<Api.SheetError>;
     "existing_devices": number;
     "existing_users": number;
-    "foreign_sessions"?: number;
+    "next"?: number | null;
+    "plan": Api.DryRun;
     "users": number;
     "warnings": Array<string>;
   };
@@ -1800,6 +1806,7 @@ declare namespace Api {
   };
   type SheetFile = string;
   type SheetImported = {
+    "confirm"?: string | null;
     "identities": Api.Imported;
     "next"?: number | null;
     "users": Api.Imported;

@@ -1,6 +1,6 @@
-//! Device sheets: CSV files with client ids, credentials and labels.
+//! Device sheets: CSV files or workbooks with client ids, credentials and labels.
 
-use crate::identities::Imported;
+use crate::{findings::DryRun, identities::Imported};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -9,7 +9,7 @@ pub const SHEET_BYTES_MAX: usize = 48 << 20;
 /// The maximum number of devices in a sheet that a node reads.
 pub const SHEET_DEVICES_MAX: usize = 100_000;
 
-/// A CSV file with a header, in UTF-8 or UTF-16.
+/// A CSV file in UTF-8 or UTF-16, or an `.xlsx` or `.ods` workbook. It needs a header.
 #[derive(ToSchema)]
 #[schema(value_type = String, format = Binary)]
 pub struct SheetFile(pub Vec<u8>);
@@ -38,12 +38,11 @@ pub struct SheetCheck {
     pub existing_users: u64,
     /// How many of the users were deleted earlier. Their rows are errors unless `recreate_users` is set.
     pub deleted_users: u64,
-    /// How many of the client ids have a persistent session of another user. Their rows are errors unless
-    /// `replace_sessions` is set.
-    #[serde(default)]
-    pub foreign_sessions: u64,
     pub errors: Vec<SheetError>,
     pub warnings: Vec<String>,
+    pub plan: DryRun,
+    /// Set if passwords remain to be compared. Repeat the check with this value of `from`, and add its plan.
+    pub next: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -56,7 +55,7 @@ pub struct SheetColumn {
     pub kind: String,
     /// The name of the label that the column is, or would be. Null if it cannot be a label.
     pub label: Option<String>,
-    /// True if the header suggests a secret. Such a column has no examples, and becomes a label only by its name.
+    /// True if the header or the values suggest a secret. Such a column has no examples, and becomes a label only by its name.
     pub secret: bool,
     /// The first distinct values.
     pub examples: Vec<String>,
@@ -76,6 +75,8 @@ pub struct SheetError {
 pub struct SheetImported {
     /// The value of `from` for the next step, which is the number of imported devices. Null after the last step.
     pub next: Option<u64>,
+    /// The value of `confirm` for the next step: what remains of the plan.
+    pub confirm: Option<String>,
     pub identities: Imported,
     pub users: Imported,
 }

@@ -8,6 +8,10 @@ use utoipa::ToSchema;
 pub const FINDINGS_HEADER: &str = "rollcall-findings";
 /// Precedes the path of a change that is only checked. An older node rejects the path, but would ignore a parameter.
 pub const DRY_RUN_PREFIX: &str = "dry-run/";
+/// The value of the parameter `confirm` that allows every finding.
+pub const CONFIRM_ALL: &str = "all";
+/// The value of the parameter `confirm` for a plan that affects nothing.
+pub const CONFIRM_NOTHING: &str = "none";
 
 /// Something that a change opens, cuts off or deletes, or that does not match.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -23,13 +27,19 @@ pub struct ChangeFinding {
     /// Empty for the whole entry.
     pub field: String,
     pub message: String,
+    /// The number of affected devices or other items, if a confirmed plan limits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// True for harm that the change does not state. The change is then rejected without the parameter `confirm`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_consent: bool,
 }
 
 impl ChangeFinding {
     #[must_use]
     pub fn warning(code: &str, section: &str, name: &str, message: impl Into<String>) -> Self {
         let [severity, code, section, name] = ["warning", code, section, name].map(str::to_owned);
-        ChangeFinding { severity, code, section, name, field: String::new(), message: message.into() }
+        ChangeFinding { severity, code, section, name, message: message.into(), ..ChangeFinding::default() }
     }
 
     #[must_use]
@@ -40,6 +50,17 @@ impl ChangeFinding {
     #[must_use]
     pub fn in_field(self, field: &str) -> Self {
         ChangeFinding { field: field.to_owned(), ..self }
+    }
+
+    #[must_use]
+    pub fn with_count(self, count: u64) -> Self {
+        ChangeFinding { count: Some(count), ..self }
+    }
+
+    /// Marks harm to this many items, which needs consent.
+    #[must_use]
+    pub fn harming(self, count: u64) -> Self {
+        ChangeFinding { needs_consent: true, ..self.with_count(count) }
     }
 
     #[must_use]
@@ -56,8 +77,32 @@ impl fmt::Display for ChangeFinding {
     }
 }
 
-/// The response to a change whose path starts with `/api/v1/dry-run/`.
+/// The plan of a change. It is the response to a change whose path starts with `/api/v1/dry-run/`.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct DryRun {
     pub findings: Vec<ChangeFinding>,
+    /// The value of the parameter `confirm` that allows these findings and no more. Join several with commas.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub confirm: String,
+}
+
+impl DryRun {
+    #[must_use]
+    pub fn of(findings: Vec<ChangeFinding>) -> Self {
+        let counts = findings.iter().filter_map(|finding| Some((finding.code.as_str(), finding.count?)));
+        DryRun { confirm: confirmation(counts), findings }
+    }
+
+    /// Adds the plan of a later step.
+    pub fn extend(&mut self, step: DryRun) {
+        self.findings.extend(step.findings);
+        *self = DryRun::of(std::mem::take(&mut self.findings));
+    }
+}
+
+/// Returns the value of the parameter `confirm` that allows these counts of findings.
+pub fn confirmation<'a>(counts: impl IntoIterator<Item = (&'a str, u64)>) -> String {
+    let items: Vec<String> = counts.into_iter().map(|(code, count)| format!("{code}:{count}")).collect();
+    if items.is_empty() { CONFIRM_NOTHING.to_owned() } else { items.join(",") }
 }

@@ -66,6 +66,8 @@ pub struct GivenSessionRemoval {
     /// Only counts the sessions.
     #[serde(default)]
     pub dry_run: bool,
+    /// The `as_of` value of the dry run. It excludes the sessions that match only since then.
+    pub as_of: Option<u64>,
     /// The `next` value of the previous step.
     pub after: Option<String>,
 }
@@ -82,6 +84,8 @@ pub struct RemovedSessions {
     pub skipped: u64,
     /// The client ids of up to five of the removed sessions.
     pub examples: Vec<String>,
+    /// The value of `as_of` for the following steps, and for the removal after a dry run.
+    pub as_of: u64,
     /// The value of `after` for the next step; null after the last step.
     pub next: Option<String>,
 }

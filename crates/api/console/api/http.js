@@ -161,6 +161,14 @@ export async function request(path, call) {
 }
 
 /**
+ * Returns the plan of a change without making it.
+ * @param {string} path
+ * @param {Call} call
+ * @returns {Promise<Api.DryRun>}
+ */
+export const dryRun = async (path, call) => (await send(`dry-run/${path}`, call)).json();
+
+/**
  * Reads an object to edit it. With `headers`, the later PUT fails if another user has changed the object.
  * @template {ReadablePath} P
  * @param {P} path

@@ -1,9 +1,9 @@
 // Modal dialogs: forms, confirmations and read-only details. One is open at a time.
 
-import { reload, request } from "../api/http.js";
+import { ApiError, reload, request } from "../api/http.js";
 import { route } from "../router.js";
 import { Fields } from "./fields.js";
-import { DeletionFindings, hasDryRun } from "./findings.js";
+import { DeletionFindings, findingNotices, hasDryRun } from "./findings.js";
 import { SubmitRow, useSubmit } from "./form.js";
 import { Button } from "./parts.js";
 import { html, useLayoutEffect, useRef, useState } from "./preact.js";
@@ -64,7 +64,9 @@ export function showDetails(title, content) {
  * @property {boolean} [danger]
  * @property {(values: Values) => Html} [footer] shown below the fields
  * @property {(values: Values) => Promise<Html>} [review] returns what the user must see before submitting these values
- * @property {(values: Values) => Promise<string | void>} submit returns the text of the toast
+ * @property {(values: Values) => Promise<Api.DryRun>} [plan] runs first; the form shows it and waits if it does harm
+ * @property {(values: Values, confirm?: string) => Promise<string | void>} submit returns the text of the toast; `confirm`
+ *   limits the change to its plan
  */
 
 /** @param {FormOptions} options */
@@ -73,9 +75,11 @@ export function showForm(options) {
 }
 
 /** @param {FormOptions} props */
-function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, footer, review, submit }) {
+function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, footer, review, plan, submit }) {
   const [values, setValues] = useState(initial);
-  const [reviewed, setReviewed] = useState(/** @type {{ values: Values, content: Html } | null} */ (null));
+  const [reviewed, setReviewed] = useState(
+    /** @type {{ values: Values, content: Html, confirm?: string } | null} */ (null),
+  );
   const isReviewed = JSON.stringify(reviewed?.values) === JSON.stringify(values);
   const summary = useRef(/** @type {HTMLElement | null} */ (null));
   useLayoutEffect(() => {
@@ -86,13 +90,29 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
       setReviewed({ values, content: await review(values) });
       return;
     }
+
+    const planned = plan && !isReviewed ? await plan(values) : undefined;
+    if (planned?.findings.some((finding) => finding.needs_consent)) {
+      setReviewed({ values, content: findingNotices(planned.findings), confirm: planned.confirm });
+      return;
+    }
+
     const dialog = current.value;
-    const confirmation = await submit(values);
+    const confirmation = await submit(values, (planned ?? reviewed)?.confirm).catch((error) => {
+      if (error instanceof ApiError && error.code === "plan_changed") setReviewed(null);
+      throw error;
+    });
+
     // `submit` may have opened a dialog with its result.
     if (current.value === dialog) close();
     if (confirmation) toast(confirmation);
     reload();
   });
+
+  const isHarmful = Boolean(plan) && isReviewed;
+  let submitLabel = isHarmful ? `${label} anyway` : label;
+  if (review && !isReviewed) submitLabel = "Review";
+
   const all = typeof fields === "function" ? fields(values) : fields;
   const group = (/** @type {boolean} */ advanced) => html`
     <${Fields} fields=${
@@ -107,9 +127,9 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
         && html`<details><summary>More settings</summary><div class="stack">${group(true)}</div></details>`
       }
       ${footer?.(values)}
-      ${review && html`<div role="status" ref=${summary}>${isReviewed && reviewed?.content}</div>`}
-      <${SubmitRow} ...${form} label=${review && !isReviewed ? "Review" : label} kind=${
-        danger ? "danger" : "primary"
+      ${(review || plan) && html`<div role="status" ref=${summary}>${isReviewed && reviewed?.content}</div>`}
+      <${SubmitRow} ...${form} label=${submitLabel} kind=${
+        danger || isHarmful ? "danger" : "primary"
       }><button type="button" onClick=${close}>Cancel</button><//>
     </form>`;
 }

@@ -1,6 +1,6 @@
 // Shows what the node reports about a change: what it opens, cuts off or deletes, and what does not match.
 
-import { describe, lastFindings, send } from "../api/http.js";
+import { describe, dryRun, lastFindings } from "../api/http.js";
 import { number } from "./format.js";
 import { Notice } from "./parts.js";
 import { html, useEffect, useLayoutEffect, useState } from "./preact.js";
@@ -42,9 +42,8 @@ export function LastFindings() {
 export function DeletionFindings({ path, onShown }) {
   const [content, setContent] = useState(/** @type {Html} */ ("Checking the effects…"));
   useEffect(() => {
-    send(`dry-run/${path}`, { method: "DELETE" })
-      .then((response) => response.json())
-      .then((/** @type {Api.DryRun} */ { findings }) => {
+    dryRun(path, { method: "DELETE" })
+      .then(({ findings }) => {
         setContent(findingNotices(findings));
         onShown?.(findings);
       })

@@ -124,7 +124,7 @@ async fn dry_run(
     let result = (route.handler)(call, request, parameters).await;
     let findings = call.review.findings();
     let mut response = match call.review.has_stopped() || result.as_ref().is_ok_and(|one| one.status().is_success()) {
-        true => into_buffered(json(StatusCode::OK, &DryRun { findings: findings.to_vec() })),
+        true => into_buffered(json(StatusCode::OK, &DryRun::of(findings.to_vec()))),
         false => result?,
     };
 

@@ -24,6 +24,9 @@ pub trait ClientControl: Send + Sync + 'static {
     /// that no node could check.
     async fn check_device_keys(&self, client_ids: Vec<ClientId>) -> Vec<ClientId>;
 
+    /// Returns the position of the key with which each connected client has logged in, among those of its identity.
+    async fn keys_in_use(&self, client_ids: Vec<ClientId>) -> Vec<(ClientId, usize)>;
+
     /// Returns the subscriptions of the client's session, whether the client is connected or not.
     async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<Subscription>, ControlError>;
 

@@ -2,14 +2,12 @@
 //! and padded cells.
 
 use csv::{ReaderBuilder, StringRecord};
-use std::borrow::Cow;
+use std::{borrow::Cow, cmp::Reverse};
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 const BYTE_ORDER_MARK: char = '\u{feff}';
 /// The header must be among this many first lines.
 const HEADER_LINE_MAX: usize = 20;
-/// With fewer columns, any line of text with a comma would look like a row.
-const RECOGNIZABLE_ROW_COLUMNS_MIN: usize = 3;
 const SWALLOWED_ROWS: &str = "a quoted cell contains what looks like further rows, probably because of a stray quote \
                               (\"); remove the quote, or put the cell's text on one line";
 
@@ -55,6 +53,10 @@ fn records(text: &str, delimiter: u8) -> csv::StringRecordsIntoIter<&[u8]> {
 
 fn cells(record: &StringRecord) -> Vec<String> {
     record.iter().map(|cell| cell.trim().to_owned()).collect()
+}
+
+fn split_line(line: &str, delimiter: u8) -> Option<Vec<String>> {
+    Some(cells(&records(&unpad_quotes(line, delimiter), delimiter).next()?.ok()?))
 }
 
 /// Splits the text after a quoted cell at its start, if that ends on the same line.
@@ -127,8 +129,7 @@ impl<'a> Table<'a> {
             let start = end;
             end += line.len();
 
-            let split =
-                |delimiter| Some((delimiter, cells(&records(&unpad_quotes(line, delimiter), delimiter).next()?.ok()?)));
+            let split = |delimiter| Some((delimiter, split_line(line, delimiter)?));
             let has_key =
                 |(_, header): &(u8, Vec<String>)| header.iter().any(|name| keys.contains(&&*column_key(name)));
 
@@ -151,6 +152,19 @@ impl<'a> Table<'a> {
                 has_delimiter_line: start > 0 && text.starts_with("sep="),
             })
         })
+    }
+
+    /// Returns the cells of the line that is probably the header, if [`Self::find`] knows none of its names.
+    #[must_use]
+    pub fn guess_header(text: &str) -> Option<Vec<String>> {
+        let lines = text.split(['\n', '\r']).take(2 * HEADER_LINE_MAX);
+        let splits = lines.flat_map(|line| DELIMITERS.map(|delimiter| split_line(line, delimiter))).flatten();
+        let named = |header: &[String]| header.iter().filter(|name| !name.is_empty()).count();
+        let widest = splits.min_by_key(|header| Reverse(named(header)))?;
+
+        // A file without a header begins with a device, whose cells may be secret.
+        let with_digits = widest.iter().filter(|name| name.contains(|c: char| c.is_ascii_digit())).count();
+        (4 * with_digits <= named(&widest)).then_some(widest)
     }
 
     /// Returns the number that a spreadsheet shows beside the header.
@@ -230,9 +244,6 @@ impl<'a> Table<'a> {
     fn has_rows(&self, column: usize, text: &str) -> bool {
         let columns = self.header.len();
         let Some((first, rest)) = text.split_once(['\n', '\r']) else { return false };
-        if columns < RECOGNIZABLE_ROW_COLUMNS_MIN {
-            return false;
-        }
 
         let delimiter = char::from(self.delimiter);
         let count_cells = |line: &str| line.split(delimiter).count();

@@ -172,6 +172,17 @@ impl ClientControl for ClientAdmin {
         unchecked.into_iter().collect()
     }
 
+    async fn keys_in_use(&self, client_ids: Vec<ClientId>) -> Vec<(ClientId, usize)> {
+        let mut found = Vec::new();
+        for (_, reply) in self.request_all(&PeerRequest::ListKeysInUse(client_ids)).await {
+            if let Some(PeerReply::KeysInUse(of_node)) = reply {
+                found.extend(of_node);
+            }
+        }
+
+        found
+    }
+
     async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<Subscription>, ControlError> {
         Ok(self.find_session(client_id).await?.subscriptions)
     }

@@ -45,6 +45,8 @@ pub enum Precondition {
     None,
     Absent,
     Present,
+    /// The identity exists, and has this [`Identity::tag`]. Since format 11.
+    Tagged(u64),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -62,6 +64,7 @@ pub enum IdentityOutcome {
     Unchanged,
     Deleted,
     NotFound,
+    /// An identity exists that the precondition excludes.
     AlreadyExists,
     /// The partition's identities have reached their size limit.
     Full,

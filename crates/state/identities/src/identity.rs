@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::{borrow::Cow, fmt, ops::RangeInclusive};
+use xxhash_rust::xxh3::Xxh3;
 
 pub const KEY_BYTES: RangeInclusive<usize> = 16..=128;
 pub const PROPERTIES_MAX: usize = 10;
@@ -129,6 +130,24 @@ impl Identity {
     #[must_use]
     pub fn has_keys(&self) -> bool {
         self.keys().next().is_some()
+    }
+
+    /// Returns the hash that identifies this version. It must be equal on all members and in all releases.
+    #[must_use]
+    pub fn tag(&self) -> u64 {
+        let mut hasher = Xxh3::new();
+        hasher.update(&[u8::from(self.enabled)]);
+        hasher.update(&self.created_at_ms.to_le_bytes());
+
+        let username = self.username.as_deref().unwrap_or_default();
+        let keys = [&self.primary_key, &self.secondary_key].map(|key| key.reveal().unwrap_or_default());
+        let labels = self.properties.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]);
+        for field in [username.as_bytes()].into_iter().chain(keys).chain(labels) {
+            hasher.update(&(field.len() as u64).to_le_bytes());
+            hasher.update(field);
+        }
+
+        hasher.digest()
     }
 
     /// Returns the size that counts against a partition's limit.

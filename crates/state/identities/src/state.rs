@@ -87,6 +87,17 @@ impl IdentityState {
         copy.apply(0, IdentityCommand { bytes_max: u64::MAX, changes }).outcomes
     }
 
+    /// Returns the identity that the change makes of the stored one, without the size limit.
+    #[must_use]
+    pub fn result_of(client_id: &ClientId, stored: Option<Identity>, change: IdentityChange) -> Option<Identity> {
+        let restore = stored.map(IdentityChange::Restore);
+        let changes = restore.into_iter().chain([change]).map(|change| (client_id.clone(), change)).collect();
+
+        let mut copy = IdentityState::default();
+        copy.apply(0, IdentityCommand { bytes_max: u64::MAX, changes });
+        copy.by_client.remove(client_id)
+    }
+
     fn put(
         &mut self,
         client_id: &ClientId,
@@ -98,7 +109,8 @@ impl IdentityState {
         let stored = self.by_client.get(client_id);
         match (update.only_if, stored) {
             (Precondition::Absent, Some(_)) => return IdentityOutcome::AlreadyExists,
-            (Precondition::Present, None) => return IdentityOutcome::NotFound,
+            (Precondition::Tagged(tag), Some(stored)) if stored.tag() != tag => return IdentityOutcome::AlreadyExists,
+            (Precondition::Present | Precondition::Tagged(_), None) => return IdentityOutcome::NotFound,
             _ => {}
         }
 

@@ -1,6 +1,6 @@
 // Device identities: the properties and keys of each client id.
 
-import { ApiError, request, segment } from "../../api/http.js";
+import { CREATE_ONLY, dryRun, query, readForUpdate, request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
 import { DeleteButton, showDetails, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
@@ -25,18 +25,28 @@ function showKeys({ client_id, primary_key, secondary_key, warnings = [] }) {
 }
 
 /**
- * Identities have no ETag, so a PUT would silently change an existing one.
- * @param {`device-identities/${Segment}`} path
+ * @param {Values} values
+ * @param {Api.DeviceIdentity} [stored]
+ * @returns {Api.GivenIdentity}
  */
-async function requireAbsent(path) {
-  const existing = await request(path).catch((error) => {
-    if (!(error instanceof ApiError && error.code === "unknown_identity")) throw error;
-  });
-  if (existing) throw new Error("This client id already has an identity.");
+function toBody({ enabled, properties, keyless, regenerate, primary_key, secondary_key }, stored) {
+  const needsKeys = stored?.keyless && !keyless && !primary_key && !secondary_key;
+  return {
+    enabled,
+    properties: stored && properties === propertyLines(stored) ? undefined : parseProperties(properties),
+    keyless: keyless || undefined,
+    regenerate: needsKeys ? ["primary_key", "secondary_key"] : regenerate,
+    primary_key: primary_key || undefined,
+    secondary_key: secondary_key || undefined,
+  };
 }
 
-/** @param {Api.DeviceIdentity} [identity] */
-function edit(identity) {
+/** @param {string} [existing] */
+async function edit(existing) {
+  const { value: identity, headers } = existing
+    ? await readForUpdate(`device-identities/${segment(existing)}`)
+    : { value: undefined, headers: CREATE_ONLY };
+
   const initial = identity ? { ...identity, properties: propertyLines(identity) } : { enabled: true, properties: "" };
   const hint = `In Base64. Leave empty to ${identity ? "keep the key" : "generate one"}.`;
   /** @type {Field[]} */
@@ -71,26 +81,21 @@ function edit(identity) {
       { name: "secondary_key", label: "Secondary key", hint, advanced: true },
     ],
     initial,
-    async submit({ client_id, enabled, properties, keyless, regenerate, primary_key, secondary_key }) {
-      const path = /** @type {const} */ (`device-identities/${segment(client_id)}`);
-      if (!identity) await requireAbsent(path);
-      const needsKeys = identity?.keyless && !keyless && !primary_key && !secondary_key;
-      /** @type {Api.GivenIdentity} */
-      const keys = {
-        keyless: keyless || undefined,
-        regenerate: needsKeys ? ["primary_key", "secondary_key"] : regenerate,
-        primary_key: primary_key || undefined,
-        secondary_key: secondary_key || undefined,
-      };
-      /** @type {Api.GivenIdentity} */
-      const body = {
-        enabled,
-        properties: properties === initial.properties ? undefined : parseProperties(properties),
-        ...keys,
-      };
-      const saved = await request(path, { method: "PUT", body });
-      if (!saved.keyless && (!identity || identity.keyless || regenerate?.length)) showKeys(saved);
-      return `Saved identity ${client_id}.`;
+    plan: (values) =>
+      dryRun(`device-identities/${segment(values.client_id)}`, {
+        method: "PUT",
+        headers,
+        body: toBody(values, identity),
+      }),
+    async submit(values, confirm) {
+      const saved = await request(`device-identities/${segment(values.client_id)}${query({ confirm })}`, {
+        method: "PUT",
+        headers,
+        body: toBody(values, identity),
+      });
+
+      if (!saved.keyless && (!identity || identity.keyless || values.regenerate?.length)) showKeys(saved);
+      return `Saved identity ${values.client_id}.`;
     },
   });
 }
@@ -122,7 +127,8 @@ export function Identities({ params }) {
                   : html`<${Button} needs="admin" aria-label="Keys of ${one.client_id}" onClick=${() =>
                     request(`device-keys/${segment(one.client_id)}`).then(showKeys)}>Keys<//>`
               }
-              <${Button} needs="admin" aria-label="Edit identity ${one.client_id}" onClick=${() => edit(one)}>Edit<//>
+              <${Button} needs="admin" aria-label="Edit identity ${one.client_id}" onClick=${() =>
+                edit(one.client_id)}>Edit<//>
               <${DeleteButton} path="device-identities/${
                 segment(one.client_id)
               }" what="identity ${one.client_id}" effect="The device is disconnected, and its keys are deleted permanently." />`,

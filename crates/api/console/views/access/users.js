@@ -1,6 +1,6 @@
 // Stored users and their roles, and the state of the node's authenticators.
 
-import { CREATE_ONLY, query, request, segment } from "../../api/http.js";
+import { CREATE_ONLY, query, readForUpdate, request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
 import { useQuery } from "../../api/polling.js";
 import { passwordCredential, ROLES, session } from "../../api/session.js";
@@ -76,11 +76,11 @@ export function changeOwnPassword({ name, role }) {
   });
 }
 
-/** @type {(user: Api.User, role: string) => boolean} */
+/** @type {(user: Api.UserAlone, role: string) => boolean} */
 const isPromotion = (user, role) => ROLES.indexOf(role) > ROLES.indexOf(user.role);
 
 /**
- * @param {Api.User | undefined} user
+ * @param {Api.UserAlone | undefined} user
  * @param {string} role
  */
 function passwordHint(user, role) {
@@ -89,8 +89,12 @@ function passwordHint(user, role) {
   return `${PASSWORD_HINT} Leave empty to keep the password.`;
 }
 
-/** @param {Api.User} [user] */
-function edit(user) {
+/** @param {string} [existing] */
+async function edit(existing) {
+  const { value: user, headers } = existing
+    ? await readForUpdate(`users/${segment(existing)}`)
+    : { value: undefined, headers: CREATE_ONLY };
+
   showForm({
     title: user ? `Edit user ${user.username}` : "Create user",
     fields: ({ role, password }) => [
@@ -112,7 +116,7 @@ function edit(user) {
       await request(`users/${segment(username)}`, {
         method: "PUT",
         body: { ...body, overlap_s: (password && Number(overlap_s)) || undefined },
-        headers: user ? { "If-Match": "*" } : CREATE_ONLY,
+        headers,
       });
       if (username === session.value.credential?.name) {
         if (password) replaceInAllTabs({ ...passwordCredential(username, password), role });
@@ -186,7 +190,8 @@ export function Users({ params }) {
               [
                 "Actions",
                 (user) => html`
-              <${Button} needs="admin" aria-label="Edit user ${user.username}" onClick=${() => edit(user)}>Edit<//>
+              <${Button} needs="admin" aria-label="Edit user ${user.username}" onClick=${() =>
+                edit(user.username)}>Edit<//>
               <${DeleteButton} path="users/${segment(user.username)}" what="user ${user.username}"
                 effect="The user's connections close, and its sessions and wills are deleted on all nodes." />`,
                 "actions",

@@ -1,6 +1,6 @@
 // The action that removes a whole device, after a preview.
 
-import { request, segment, send } from "../../api/http.js";
+import { dryRun, query, request, segment } from "../../api/http.js";
 import { showForm } from "../../ui/dialog.js";
 import { capitalize } from "../../ui/format.js";
 import { Button, Notice } from "../../ui/parts.js";
@@ -12,17 +12,15 @@ export function DecommissionButton({ id }) {
 
   // The dialog opens only with its preview, so nothing is confirmed unseen.
   const confirm = async () => {
-    const response = await send(`dry-run/${path}`, { method: "DELETE" });
-    /** @type {Api.DryRun} */
-    const { findings } = await response.json();
+    const plan = await dryRun(path, { method: "DELETE" });
 
     showForm({
       title: `Decommission ${id}?`,
-      intro: preview(findings),
+      intro: preview(plan.findings),
       label: "Decommission",
       danger: true,
       async submit() {
-        const result = await request(path, { method: "DELETE" });
+        const result = await request(`${path}${query({ confirm: plan.confirm })}`, { method: "DELETE" });
         if (!result.removed) return "There was nothing to remove.";
 
         const canLogIn = result.findings.some(({ severity }) => severity === "warning");

@@ -18,24 +18,23 @@ const FIELDS = [
 /**
  * Runs all steps of a removal, and adds up their results.
  * @param {Values} values
- * @param {number} [reviewedAt] when the dry run ended; without it, this is the dry run
+ * @param {number} [reviewedAt] the `as_of` value of the dry run; without it, this is the dry run
  */
 async function runSteps({ client_id, username, hours, all }, reviewedAt) {
-  const total = { sessions: 0, messages: 0, bytes: 0, examples: /** @type {string[]} */ ([]) };
+  const total = { sessions: 0, messages: 0, bytes: 0, examples: /** @type {string[]} */ ([]), as_of: reviewedAt };
   /** @type {string | null} */
   let after = null;
   do {
-    // The required time offline grows, so that a session that qualifies only after the review is not deleted.
-    const waited = reviewedAt === undefined ? 0 : Math.floor((performance.now() - reviewedAt) / 1000);
     /** @type {Api.RemovedSessions} */
     const step = await request("session-removals", {
       method: "POST",
       body: {
         client_id: client_id || null,
         username: username || null,
-        offline_for_s: Math.round(Number(hours || 0) * SECONDS_PER_HOUR) + waited,
+        offline_for_s: Math.round(Number(hours || 0) * SECONDS_PER_HOUR),
         all: Boolean(all),
         dry_run: reviewedAt === undefined,
+        as_of: total.as_of,
         after,
       },
     });
@@ -44,6 +43,7 @@ async function runSteps({ client_id, username, hours, all }, reviewedAt) {
     total.messages += step.queued_messages;
     total.bytes += step.queued_bytes;
     if (total.examples.length === 0) total.examples = step.examples;
+    total.as_of = step.as_of;
     after = step.next ?? null;
   } while (after !== null);
   return total;
@@ -64,7 +64,7 @@ export function showSessionRemoval() {
     danger: true,
     async review(values) {
       const total = await runSteps(values);
-      reviewedAt = performance.now();
+      reviewedAt = total.as_of ?? 0;
       if (total.sessions === 0) return html`<p>No offline session matches.</p>`;
 
       const more = total.sessions - total.examples.length;

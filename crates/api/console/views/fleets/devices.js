@@ -1,6 +1,6 @@
 // The devices of a fleet, worst first, and the forms that retire them.
 
-import { open, query, request, segment } from "../../api/http.js";
+import { dryRun, open, query, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
 import { showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
@@ -52,9 +52,10 @@ const OFFLINE_FOR_FIELD = {
 /**
  * @param {string} fleet
  * @param {Api.GivenRetirement} body
+ * @param {string} [confirm]
  */
-async function retire(fleet, body) {
-  const response = await open(`fleets/${segment(fleet)}/retire`, {
+async function retire(fleet, body, confirm) {
+  const response = await open(`fleets/${segment(fleet)}/retire${query({ confirm })}`, {
     method: "POST",
     body,
     signal: AbortSignal.timeout(RETIRE_TIMEOUT_MS),
@@ -76,6 +77,7 @@ const retireOne = (fleet, id) =>
 
 /** @param {string} fleet */
 function retireOffline(fleet) {
+  let confirm = "";
   showForm({
     title: "Retire offline devices",
     intro: RETIRE_EFFECT,
@@ -84,12 +86,12 @@ function retireOffline(fleet) {
     fields: [durationField("period", "Offline for at least")],
     initial: { period: "30d" },
     async review({ period }) {
-      const { total } = await request(
-        `fleets/${segment(fleet)}/devices${query({ offline_for_s: parseSeconds(period), limit: 1 })}`,
-      );
-      return html`<${Notice} tone="warn">This currently selects ${plural(total, "device")}.<//>`;
+      const body = { offline_for_s: parseSeconds(period) };
+      const plan = await dryRun(`fleets/${segment(fleet)}/retire`, { method: "POST", body });
+      confirm = plan.confirm;
+      return html`<${Notice} tone="warn">This currently selects ${plural(plan.findings[0].count ?? 0, "device")}.<//>`;
     },
-    submit: ({ period }) => retire(fleet, { offline_for_s: parseSeconds(period) }),
+    submit: ({ period }) => retire(fleet, { offline_for_s: parseSeconds(period) }, confirm),
   });
 }
 

@@ -5,6 +5,7 @@ import { ONCE, useLoad } from "../../api/polling.js";
 import { can } from "../../api/session.js";
 import { href } from "../../router.js";
 import { Fields } from "../../ui/fields.js";
+import { findingNotices } from "../../ui/findings.js";
 import { SubmitRow, TYPING_PAUSE_MS, useSubmit } from "../../ui/form.js";
 import { number, plural } from "../../ui/format.js";
 import { Button, Card, ErrorNotice, facts, Meter, Notice, Page } from "../../ui/parts.js";
@@ -23,10 +24,10 @@ const REQUEST_TIMEOUT_MS = 180_000;
 const FIELDS = [
   {
     name: "sheet",
-    label: "CSV file",
+    label: "Sheet",
     type: "file",
     hint:
-      "One row per device. It needs a column Client ID, and may have User name, Password or Primary key, and labels such as Site.",
+      "A CSV, .xlsx or .ods file with one row per device: its client id, and perhaps a user name, a password or labels.",
   },
   {
     name: "fleet",
@@ -41,14 +42,13 @@ const FIELDS = [
  * @param {Api.SheetCheck} check
  * @returns {Field[]}
  */
-function optionFields({ columns, existing_devices, deleted_users, foreign_sessions = 0 }) {
+function optionFields({ columns, existing_devices, deleted_users }) {
   const hasLogins = columns.some(({ kind }) => kind === "username" || kind === "password");
   /** @type {[boolean, string, string][]} */
   const options = [
-    [existing_devices > 0, "merge", "Keep the stored labels that the sheet omits"],
+    [existing_devices > 0, "replace_labels", "Remove the stored labels that the sheet omits"],
     [!hasLogins, "generate_keys", "Generate keys for new devices without one"],
     [deleted_users > 0, "recreate_users", `Create ${plural(deleted_users, "deleted user")} again`],
-    [foreign_sessions > 0, "replace_sessions", `Discard ${plural(foreign_sessions, "session")} of other users`],
   ];
 
   return options.filter(([applies]) => applies).map(([, name, label]) => ({ name, label, type: "checkbox" }));
@@ -65,15 +65,21 @@ function parameters(values, choices, columns = []) {
   const chosen = (wanted) => Object.entries(choices).filter(([, { kind }]) => kind === wanted).map(([at]) => `#${at}`);
   const undecided = columns.filter(({ kind }) => kind === "unknown").map((column) => `#${column.number}`);
 
+  // The header is found by the name of this column.
+  const id = Object.values(choices).find(({ kind }) => kind === "client_id");
+
   return {
+    id_column: id?.name,
+    username_column: chosen("username")[0],
+    password_column: chosen("password")[0],
+    enabled_column: chosen("enabled")[0],
     unknown: "label",
     labels: chosen("label").join(","),
     skip: [...chosen("skipped"), ...undecided].join(","),
     fleet: values.fleet?.trim(),
     keyless: String(!values.generate_keys),
-    merge: String(Boolean(values.merge)),
+    merge: String(!values.replace_labels),
     recreate_users: String(Boolean(values.recreate_users)),
-    replace_sessions: values.replace_sessions ? "true" : undefined,
   };
 }
 
@@ -85,6 +91,28 @@ function parameters(values, choices, columns = []) {
 async function upload(path, sheet, signal) {
   const bounded = AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]);
   return (await open(path, { method: "POST", body: sheet.blob, signal: bounded })).json();
+}
+
+/**
+ * Comparing many passwords takes several requests.
+ * @param {Sheet} sheet
+ * @param {Params} params
+ * @param {AbortSignal} signal
+ */
+async function checkAll(sheet, params, signal) {
+  /** @type {Api.SheetCheck} */
+  const check = await upload(`device-sheets/check${query(params)}`, sheet, signal);
+
+  while (typeof check.next === "number") {
+    /** @type {Api.SheetCheck} */
+    const step = await upload(`device-sheets/check${query({ ...params, from: check.next })}`, sheet, signal);
+    check.errors.push(...step.errors);
+    check.plan.findings.push(...step.plan.findings);
+    check.plan.confirm += `,${step.plan.confirm}`;
+    check.next = step.next;
+  }
+
+  return check;
 }
 
 /**
@@ -102,10 +130,11 @@ async function importAll(sheet, params, signal, onProgress) {
 
   /** @type {number | null | undefined} */
   let from = 0;
+  let confirm = params.confirm;
   while (typeof from === "number") {
     onProgress(from);
     /** @type {Api.SheetImported} */
-    const step = await upload(`device-sheets${query({ ...params, from })}`, sheet, signal);
+    const step = await upload(`device-sheets${query({ ...params, from, confirm })}`, sheet, signal);
 
     for (const part of /** @type {const} */ (["identities", "users"])) {
       totals[part].created += step[part].created;
@@ -114,6 +143,7 @@ async function importAll(sheet, params, signal, onProgress) {
       for (const warning of step[part].warnings ?? []) totals.warnings.add(warning);
     }
     from = step.next;
+    confirm = step.confirm;
   }
 
   return totals;
@@ -121,13 +151,10 @@ async function importAll(sheet, params, signal, onProgress) {
 
 /** @param {Api.SheetCheck} check */
 function summary({ devices, existing_devices, users, existing_users }) {
-  const passwords = existing_users ? " These get the passwords in the sheet." : "";
   const logins = users
     ? ` ${plural(users - existing_users, "user")} to create, ${number(existing_users)} existing.`
     : "";
-  return `${plural(devices - existing_devices, "device")} to create, ${
-    number(existing_devices)
-  } existing.${logins}${passwords}`;
+  return `${plural(devices - existing_devices, "device")} to create, ${number(existing_devices)} existing.${logins}`;
 }
 
 /** @param {{ totals: Totals, onRestart: () => void }} props */
@@ -175,11 +202,11 @@ function Preview({ sheet, values, onChange, onDone }) {
   const leaving = useRef(new AbortController());
   useEffect(() => () => leaving.current.abort(), []);
 
-  const path = `device-sheets/check${query(parameters(values, choices))}`;
+  const params = parameters(values, choices);
   /** @type {Loaded<Api.SheetCheck>} */
-  const checked = useLoad(path, async (signal) => {
+  const checked = useLoad(query(params), async (signal) => {
     await new Promise((resolve) => setTimeout(resolve, TYPING_PAUSE_MS));
-    return upload(path, sheet, signal);
+    return checkAll(sheet, params, signal);
   }, ONCE);
 
   // The last result stays during a new check, so that a control keeps the focus.
@@ -188,14 +215,29 @@ function Preview({ sheet, values, onChange, onDone }) {
   const check = last.current;
   const isReady = Boolean(checked.data && !checked.data.errors.length);
 
+  const warnings = check?.plan.findings.filter(({ severity }) => severity !== "note") ?? [];
+  const [accepted, setAccepted] = useState("");
+  const isHarmful = warnings.some((finding) => finding.needs_consent);
+  const isAccepted = accepted === check?.plan.confirm;
+  const consent = isHarmful && html`
+    <${Fields} fields=${[{ name: "accept", label: "I accept these effects", type: "checkbox", required: true }]}
+      values=${{ accept: isAccepted }}
+      onChange=${(/** @type {Values} */ { accept }) => setAccepted(accept ? String(check?.plan.confirm) : "")} />`;
+
   const form = useSubmit(async () => {
     if (!isReady) return;
+    if (isHarmful && !isAccepted) throw new Error("Accept the effects above, or correct the sheet.");
+
     const totals = await importAll(
       sheet,
-      parameters(values, choices, check?.columns),
+      { ...parameters(values, choices, check?.columns), confirm: check?.plan.confirm },
       leaving.current.signal,
       setImported,
-    );
+    ).catch((error) => {
+      // The next attempt needs a new plan, because the state has changed or a part is imported.
+      reload();
+      throw error;
+    });
     onDone(totals);
     reload();
   });
@@ -220,7 +262,9 @@ function Preview({ sheet, values, onChange, onDone }) {
         <div inert=${form.busy}><${Columns} columns=${check.columns} choices=${choices} onChange=${setChoices} /></div>
         <form class="stack" onSubmit=${form.submit}>
           ${check.warnings.map((warning) => html`<${Notice} tone="warn">Warning: ${warning}.<//>`)}
+          ${findingNotices(warnings)}
           <${Fields} fields=${optionFields(check)} values=${values} onChange=${onChange} />
+          ${consent}
           ${progress || (!check.errors.length && html`<p role="status">${summary(check)}</p>`)}
           ${
             isReady && html`<${SubmitRow} ...${form} label="Import ${plural(check.devices, "device")}" needs="admin" />`

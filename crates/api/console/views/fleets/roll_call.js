@@ -1,6 +1,6 @@
 // The roll call of a fleet or a sheet: how many devices are online, and what is known about each of the others.
 
-import { segment, send } from "../../api/http.js";
+import { query, segment, send } from "../../api/http.js";
 import { usePages } from "../../api/paging.js";
 import { ONCE, useLoad, useQuery } from "../../api/polling.js";
 import { navigate } from "../../router.js";
@@ -110,15 +110,31 @@ function describeMistake({ rows, message }) {
 
 /** @param {{ file: File }} props */
 function SheetResult({ file }) {
+  const [idColumn, setIdColumn] = useState("");
+
   /** @type {(signal: AbortSignal) => Promise<Api.SheetPreview>} */
   const preview = async (signal) =>
-    (await send("device-sheets/preview", { method: "POST", body: file, signal })).json();
+    (await send(`device-sheets/preview${query({ id_column: idColumn })}`, { method: "POST", body: file, signal }))
+      .json();
 
-  return whenLoaded(useLoad("sheet", preview, ONCE), ({ client_ids, errors }) => {
+  return whenLoaded(useLoad(`sheet:${idColumn}`, preview, ONCE), ({ columns, client_ids, errors }) => {
     const mistakes = errors.slice(0, MISTAKES_SHOWN).map((error) => html`<p>${describeMistake(error)}</p>`);
-    if (client_ids.length === 0) return html`<${Notice} tone="bad"><b>The sheet has no client ids.</b>${mistakes}<//>`;
+    const chosen = columns.find(({ kind }) => kind === "client_id")?.name ?? "";
+    const choice = columns.length > 1 && html`
+      <div class="row">
+        <select aria-label="Column of the client ids" value=${chosen}
+          onChange=${(/** @type {any} */ event) => setIdColumn(event.target.value)}>
+          <option value="" disabled>Choose the column of the client ids</option>
+          ${columns.map(({ name }) => html`<option value=${name}>Client ids in ${name}</option>`)}
+        </select>
+      </div>`;
+
+    if (client_ids.length === 0) {
+      return html`<${Notice} tone="bad"><b>The sheet has no client ids.</b>${mistakes}<//>${choice}`;
+    }
 
     return html`
+      ${choice}
       ${
         errors.length > 0
         && html`<${Notice} tone="warn"><b>The sheet has mistakes, so the roll call may omit rows.</b>${mistakes}<//>`
@@ -163,7 +179,7 @@ export function RollCall({ name, params }) {
       rollCallHref(name)
     }>Show all</a><//>`;
 
-  let content = html`<${Card}><${Empty}>Choose a fleet, or a CSV file with the column client_id.<//><//>`;
+  let content = html`<${Card}><${Empty}>Choose a fleet, or a CSV, .xlsx or .ods file with client ids.<//><//>`;
   if (name) {
     content = html`${filter}<${Result} key=${JSON.stringify(selection)} roster=${{ name }} selection=${selection} />`;
   }

@@ -5,8 +5,8 @@ import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 
 /**
- * The user's choices by column number, each with what the node had made of that column.
- * @typedef {Record<number, { kind: string, detected: string }>} Choices
+ * The user's choices by column number, each with the column's name and what the node had made of it.
+ * @typedef {Record<number, { kind: string, name: string, detected: Api.SheetColumn }>} Choices
  */
 
 /** @type {Record<string, string>} */
@@ -18,6 +18,8 @@ const MEANINGS = {
   secondary_key: "Secondary key",
   enabled: "Enabled or disabled",
 };
+/** At most one column has each of these meanings. */
+const CHOOSABLE = ["client_id", "username", "password", "enabled"];
 
 /**
  * Joins consecutive row numbers, as in "2–4, 9".
@@ -37,17 +39,19 @@ function ranges(rows) {
 
 /** @param {{ column: Api.SheetColumn, choices: Choices, onChange: (choices: Choices) => void }} props */
 function Becomes({ column, choices, onChange }) {
-  if (!column.label) return MEANINGS[column.kind] ?? column.kind;
-
-  const detected = choices[column.number]?.detected ?? column.kind;
+  const detected = choices[column.number]?.detected ?? column;
   const kind = choices[column.number]?.kind ?? (column.kind === "unknown" ? "skipped" : column.kind);
-  const choose = (/** @type {any} */ event) =>
-    onChange({ ...choices, [column.number]: { kind: event.target.value, detected } });
+  const meanings = Object.keys(MEANINGS).filter((one) => CHOOSABLE.includes(one) || one === detected.kind);
+
+  const choose = (/** @type {any} */ { target: { value } }) => {
+    const others = Object.entries(choices).filter(([, other]) => other.kind !== value || !CHOOSABLE.includes(value));
+    onChange({ ...Object.fromEntries(others), [column.number]: { kind: value, name: column.name, detected } });
+  };
 
   return html`
     <select aria-label="What the column ${column.name || column.number} becomes" value=${kind} onChange=${choose}>
-      ${detected in MEANINGS && html`<option value=${detected}>${MEANINGS[detected]}</option>`}
-      <option value="label">Label ${column.label}</option>
+      ${meanings.map((one) => html`<option value=${one}>${MEANINGS[one]}</option>`)}
+      ${detected.label && html`<option value="label">Label ${detected.label}</option>`}
       <option value="skipped">Skip</option>
     </select>`;
 }

@@ -100,6 +100,7 @@ export async function editResource(kindName, existing) {
       && {
         name: "remove",
         label: "Remove stored secrets",
+        hint: "After a change of the type, host or port, give each stored secret again or remove it.",
         type: "checks",
         options: secrets.map(({ name, label }) => [name, label]),
         advanced: true,

@@ -2,9 +2,10 @@
 
 use crate::{
     call::Call,
+    detailed_problem::DetailedProblem,
     resources::{
         operations::{ResourceError, ResourceOperations, unchanged},
-        problems::{DetailedProblem, INVALID_RESOURCE, RESOURCE_IN_USE},
+        problems::{INVALID_RESOURCE, RESOURCE_IN_USE},
     },
     webhook_formats::pagerduty_template,
     webhook_parts as parts,

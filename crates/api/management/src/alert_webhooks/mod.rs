@@ -6,10 +6,11 @@ mod notification;
 use crate::{
     call::Call,
     condition,
+    detailed_problem::DetailedProblem,
     fleets::mute_expiry,
     resources::{
         operations::ResourceOperations,
-        problems::{CHANGE_PENDING, DetailedProblem, INVALID_RESOURCE, UNKNOWN_RESOURCE},
+        problems::{CHANGE_PENDING, INVALID_RESOURCE, UNKNOWN_RESOURCE},
         read_json,
         warning::warning_response,
     },

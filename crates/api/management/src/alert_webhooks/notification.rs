@@ -2,8 +2,9 @@
 
 use crate::{
     call::Call,
+    detailed_problem::DetailedProblem,
     integration,
-    resources::problems::{DetailedProblem, INVALID_RESOURCE},
+    resources::problems::INVALID_RESOURCE,
     webhook_parts::{body, delivery_problem, is_pagerduty},
 };
 use rollcall_cluster::{AuditAction, Resources};

@@ -37,9 +37,7 @@ pub(super) async fn other_clients(
 
 /// Returns examples of the other devices that use this user. The result is empty only if there is none.
 pub(super) async fn other_devices(call: &Call<'_>, username: &str, own: &ClientId) -> Result<Vec<ClientId>, Problem> {
-    // If the user is named like the device, its offline ids are earlier ids of the same device.
-    let online = (username == own.as_str()).then_some(true);
-    let others = other_clients(call, username, own, online).await?;
+    let others = other_clients(call, username, own, None).await?;
     if !others.is_empty() {
         return Ok(others);
     }

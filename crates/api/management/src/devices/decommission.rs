@@ -4,7 +4,15 @@ use super::{
     credential,
     plan::{Plan, UserFate},
 };
-use crate::{call::Call, check::Report, clients::path_client_id, diagnosis::removed_user, fleets::retire::retry};
+use crate::{
+    call::Call,
+    check::Report,
+    clients::path_client_id,
+    consent::{Consent, ConsentParameter},
+    detailed_problem::DetailedProblem,
+    diagnosis::removed_user,
+    fleets::retire::retry,
+};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model::Decommissioned;
@@ -20,13 +28,14 @@ const INTERRUPTED_ERROR: &str = "the device may be only partly removed; repeat t
 #[utoipa::path(
     delete,
     path = "/api/v1/devices/{client_id}",
-    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1)),
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1), ConsentParameter),
     responses((status = 200, description = "success, also if there was nothing to remove", body = Decommissioned)),
 )]
-pub(crate) async fn delete(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
+pub(crate) async fn delete(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, DetailedProblem> {
     let client_id = path_client_id(call, text)?;
     let plan = retry(call, || make_plan(call, &client_id)).await?;
     let findings = plan.findings(client_id.as_str());
+    Consent::of_request(call)?.spend(&findings)?;
 
     if call.review.is_dry_run() {
         call.review.set_report(Report { findings: findings.clone(), ..Report::default() });
@@ -116,17 +125,7 @@ async fn decide_users(
 
 async fn decide_linked_user(call: &Call<'_>, client_id: &ClientId, name: &str, tag: u64) -> Result<UserFate, Problem> {
     let others = credential::other_devices(call, name, client_id).await?;
-    if !others.is_empty() {
-        return Ok(UserFate::Shared(others));
-    }
-
-    let earlier_ids = if name == client_id.as_str() {
-        credential::other_clients(call, name, client_id, Some(false)).await?
-    } else {
-        Vec::new()
-    };
-
-    Ok(UserFate::Own { tag, earlier_ids })
+    Ok(if others.is_empty() { UserFate::Own { tag } } else { UserFate::Shared(others) })
 }
 
 /// The device leaves its fleets before anything disconnects it, so no interruption raises an alert. The identity and

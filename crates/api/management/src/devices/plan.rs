@@ -6,6 +6,8 @@ use rollcall_cluster::Role;
 use rollcall_types::ClientId;
 
 const SECTION: &str = "devices";
+/// A confirmed plan must have shown these. The other parts come and go with the device's connection.
+const IRREVERSIBLE: [&str; 4] = ["user_removed", "certificates_deactivated", "identity_removed", "session_removed"];
 
 #[derive(Default)]
 pub(super) struct Plan {
@@ -28,8 +30,6 @@ pub(super) enum UserFate {
     /// Removed, unless it changes in the meantime and no longer has this tag.
     Own {
         tag: u64,
-        /// Examples of the offline client ids that also used it.
-        earlier_ids: Vec<ClientId>,
     },
     /// Contains examples of the other devices.
     Shared(Vec<ClientId>),
@@ -43,7 +43,7 @@ pub(super) enum UserFate {
 impl Plan {
     pub(super) fn own_user(&self) -> Option<(&str, u64)> {
         self.users.iter().find_map(|(name, fate)| match fate {
-            UserFate::Own { tag, .. } => Some((name.as_str(), *tag)),
+            UserFate::Own { tag } => Some((name.as_str(), *tag)),
             _ => None,
         })
     }
@@ -56,7 +56,8 @@ impl Plan {
     pub(super) fn findings(&self, client_id: &str) -> Vec<ChangeFinding> {
         let mut findings = Vec::new();
         for (code, message) in self.removals() {
-            findings.push(ChangeFinding::note(code, SECTION, client_id, message));
+            let note = ChangeFinding::note(code, SECTION, client_id, message);
+            findings.push(if IRREVERSIBLE.contains(&code) { note.with_count(1) } else { note });
         }
 
         if findings.is_empty() {
@@ -83,8 +84,9 @@ impl Plan {
         }
 
         for (name, fate) in &self.users {
-            if let UserFate::Own { earlier_ids, .. } = fate {
-                removals.push(("user_removed", describe_user_removal(name, earlier_ids)));
+            if matches!(fate, UserFate::Own { .. }) {
+                let message = format!("its user {name:?} is removed, because no other device uses it");
+                removals.push(("user_removed", message));
             }
         }
 
@@ -116,15 +118,6 @@ impl Plan {
 
         removals
     }
-}
-
-fn describe_user_removal(name: &str, earlier_ids: &[ClientId]) -> String {
-    if earlier_ids.is_empty() {
-        return format!("its user {name:?} is removed, because no other device uses it");
-    }
-
-    let examples = quoted(earlier_ids.iter().map(ClientId::as_str));
-    format!("its user {name:?} is removed; offline client ids that used it earlier ({examples}) lose it too")
 }
 
 /// Returns the name as an argument of a command, or a placeholder if it is not safe to paste into a shell.
@@ -174,7 +167,7 @@ mod tests {
 
     #[test]
     fn only_an_own_user_is_removed_and_every_other_has_a_warning() {
-        let own = plan_with(UserFate::Own { tag: 7, earlier_ids: Vec::new() });
+        let own = plan_with(UserFate::Own { tag: 7 });
         assert_eq!(own.own_user(), Some(("u", 7)));
         assert_eq!(own.summary(), "user_removed, record_removed");
         assert!(!own.findings("d").iter().any(ChangeFinding::is_warning));

@@ -1,10 +1,18 @@
 //! The endpoint that retires devices.
 
-use crate::{call::Call, clients::path_client_id, json_body};
+use crate::{
+    call::Call,
+    check::Report,
+    clients::path_client_id,
+    condition,
+    consent::{Consent, ConsentParameter},
+    detailed_problem::DetailedProblem,
+    json_body,
+};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use rollcall_api_model::{GivenRetirement, RetiredDevices};
+use rollcall_api_model::{ChangeFinding, GivenRetirement, RetiredDevices};
 use rollcall_cluster::AuditAction;
 use rollcall_fleets::{DeviceQuery, Retirement};
 use rollcall_http_gateway::{error_response::Problem, response::json};
@@ -26,21 +34,39 @@ const INTERRUPTED_ERROR: &str =
 #[utoipa::path(
     post,
     path = "/api/v1/fleets/{name}/retire",
-    params(("name" = String, Path, description = "the fleet's name", min_length = 1)),
+    params(("name" = String, Path, description = "the fleet's name", min_length = 1), ConsentParameter),
     request_body = GivenRetirement,
     responses((status = 200, description = "success", body = RetiredDevices)),
 )]
-pub(crate) async fn post(call: &Call<'_>, request: &mut Request, name: &str) -> Result<Response<Bytes>, Problem> {
+pub(crate) async fn post(
+    call: &Call<'_>,
+    request: &mut Request,
+    name: &str,
+) -> Result<Response<Bytes>, DetailedProblem> {
     let given: GivenRetirement = json_body::import_body(request, BODY_ERROR).await?;
     let (devices, detail) = select(call, &given)?;
 
     // Keeps unknown fleets out of the audit log. A fleet also proves that all members can store the record.
     retry(call, || call.deps.fleets.summary(name)).await?;
+
+    let selected = count(call, name, &devices).await?;
+    let noun = if selected == 1 { "device" } else { "devices" };
+    let findings = vec![
+        ChangeFinding::note("devices_retired", "fleets", name, format!("this selects {selected} {noun}"))
+            .with_count(selected),
+    ];
+
+    Consent::of_request(call)?.spend(&findings)?;
+    if call.review.is_dry_run() {
+        call.review.set_report(Report { findings, ..Report::default() });
+        return Ok(condition::no_content());
+    }
+
     retry(call, || call.record_audit(AuditAction::RetireDevices, name, &detail)).await?;
 
     let outcome = match devices {
         Retirement::Listed(client_ids) => retire_listed(call, name, client_ids).await,
-        Retirement::OfflineForMs(ms) => retire_offline(call, name, ms).await,
+        Retirement::OfflineForMs(ms) => retire_offline(call, name, ms, selected).await,
     };
     let result: RetiredDevices = outcome.map_err(|_| Problem::not_applied(true).with_detail(INTERRUPTED_ERROR))?;
     Ok(json(StatusCode::OK, &result))
@@ -73,11 +99,19 @@ async fn retire_listed(call: &Call<'_>, name: &str, mut ids: Vec<ClientId>) -> R
     Ok(result)
 }
 
-/// Counts the devices first, because an interrupted attempt does not report how many it has retired.
-async fn retire_offline(call: &Call<'_>, name: &str, ms: u64) -> Result<RetiredDevices, Problem> {
+async fn count(call: &Call<'_>, name: &str, devices: &Retirement) -> Result<u64, Problem> {
+    let offline_for_ms = match devices {
+        Retirement::Listed(client_ids) => return Ok(client_ids.len() as u64),
+        Retirement::OfflineForMs(ms) => Some(*ms),
+    };
+
+    let query = DeviceQuery { fleet: name.to_owned(), offline_for_ms, limit: 1, ..DeviceQuery::default() };
+    Ok(retry(call, || call.deps.fleets.devices(query.clone())).await?.total())
+}
+
+/// Reports the `selected` devices if an attempt is interrupted, because that does not say how many it has retired.
+async fn retire_offline(call: &Call<'_>, name: &str, ms: u64, selected: u64) -> Result<RetiredDevices, Problem> {
     let fleets = &call.deps.fleets;
-    let query = DeviceQuery { fleet: name.to_owned(), offline_for_ms: Some(ms), limit: 1, ..DeviceQuery::default() };
-    let selected = retry(call, || fleets.devices(query.clone())).await?.total();
     let attempt = || fleets.retire(name, Retirement::OfflineForMs(ms));
     let retired = match call.in_runtime(attempt()).await {
         Ok(retired) => retired,

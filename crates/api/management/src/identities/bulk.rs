@@ -2,19 +2,25 @@
 
 use super::{
     FULL, INVALID,
-    effects::{self, Changes},
-    foreign_sessions::{self, FOREIGN_SESSION},
+    effects::{self, Changes, with_retries},
+    harm::Tally,
     json::{into_change, new_client_id, with_keys},
-    merge_error,
+    plan,
 };
-use crate::{call::Call, download, resources::problems::DetailedProblem};
+use crate::{
+    call::Call,
+    check::Report,
+    consent::{Consent, ConsentParameter},
+    detailed_problem::DetailedProblem,
+    download,
+};
 use actix_http::{Payload, Request, Response, StatusCode};
 use actix_web::rt::time::timeout;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use rollcall_api_model as api;
 use rollcall_cluster::AuditAction;
-use rollcall_contracts::{DeviceIdentities, IdentitiesUnavailable, StreamTruncated};
+use rollcall_contracts::{DeviceIdentities, StreamTruncated};
 use rollcall_http_gateway::{
     body::Body,
     error_response::Problem,
@@ -32,27 +38,11 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 /// An import commits its lines when it has read this many, or [`BATCH_BYTES_MAX`].
 const BATCH_LINES_MAX: usize = 4000;
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// How often a batch is proposed. Repeating it has the same result, except that a key is regenerated again.
-const BATCH_ATTEMPTS: usize = 3;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to keep discarding a rejected upload, so that the client can read the error response.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
 const EXPORT_PAGE_SIZE: u32 = 2000;
 const BUFFERED_PAGES_MAX: usize = 2;
-/// The maximum length of the part of an error that may quote the request.
-const CAUSE_BYTES_MAX: usize = 512;
-
-const UNCERTAIN_COUNTS: &str =
-    "a part of the import was retried, so identities that it changed may be counted as unchanged";
-
-/// Why an import stopped.
-struct Stopped(Problem, String);
-
-impl From<Problem> for Stopped {
-    fn from(problem: Problem) -> Self {
-        Stopped(problem, problem.detail().to_owned())
-    }
-}
 
 pub(super) struct Import<'a> {
     call: &'a Call<'a>,
@@ -61,65 +51,71 @@ pub(super) struct Import<'a> {
     batch: Vec<(ClientId, IdentityChange)>,
     batch_bytes: usize,
     line_number: u64,
-    /// The number of identities that got random keys.
-    generated: usize,
+    /// What the following batches may still do.
+    pub(super) consent: Consent,
+    tally: Tally,
 }
 
 /// Creates or updates the identities in the body. It stops at the first invalid line; the lines before it are imported.
 #[utoipa::path(
     post,
     path = "/api/v1/device-identities",
-    params(("replace_sessions" = Option<bool>, Query, description = "confirms that other users lose their persistent sessions with these client ids")),
+    params(ConsentParameter),
     request_body(content = api::IdentityLines, content_type = "application/x-ndjson"),
     responses((status = 200, description = "success", body = api::Imported)),
 )]
 pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
+    let mut import = Import::new(call, request)?;
     let mut payload = request.take_payload();
-    let mut import = Import::new(call, request);
 
-    let Err(Stopped(problem, cause)) = import.run(&mut payload).await else {
-        import.totals.warnings.extend(effects::reservation_warning(call, import.generated));
+    let Err(problem) = import.run(&mut payload).await else {
+        call.review.set_report(Report { findings: import.tally.findings(), ..Report::default() });
         return Ok(json(StatusCode::OK, &import.totals));
     };
 
     let _rest = timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = payload.next().await {} }).await;
-    let api::Imported { created, updated, unchanged, .. } = import.totals;
-    let cause = &cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)];
+    if call.review.is_dry_run() {
+        return Ok(problem.followed_by("nothing was imported").response());
+    }
 
     // A batch that timed out may have been applied.
-    let bound = if problem.status.is_server_error() { "at least " } else { "" };
-    Ok(problem.response_with_detail(&format!(
-        "{cause}; {bound}{} identities were imported before that, and importing them again is safe",
-        created + updated + unchanged
-    )))
+    let bound = if problem.is_server_error() { "at least " } else { "" };
+    let api::Imported { created, updated, unchanged, .. } = import.totals;
+    let count = created + updated + unchanged;
+
+    let progress = format!("{bound}{count} identities were imported before that, and importing them again is safe");
+    Ok(problem.followed_by(&progress).response())
 }
 
 impl<'a> Import<'a> {
-    pub(super) fn new(call: &'a Call<'a>, request: &Request) -> Self {
-        Import {
+    pub(super) fn new(call: &'a Call<'a>, request: &Request) -> Result<Self, Problem> {
+        Ok(Import {
             call,
             reader: call.transfer_reader(request),
             totals: api::Imported::default(),
             batch: Vec::new(),
             batch_bytes: 0,
             line_number: 0,
-            generated: 0,
-        }
+            consent: Consent::of_request(call)?,
+            tally: Tally::default(),
+        })
     }
 
     /// Commits changes that the caller has read and audited.
     pub(super) async fn commit_batch(&mut self, batch: Vec<(ClientId, IdentityChange)>) -> Result<(), DetailedProblem> {
         self.batch = batch;
-        self.commit().await.map_err(|Stopped(problem, cause)| DetailedProblem::new(problem, cause))
+        self.commit().await
     }
 
     pub(super) fn into_totals(self) -> api::Imported {
         self.totals
     }
 
-    async fn run(&mut self, payload: &mut Payload) -> Result<(), Stopped> {
+    async fn run(&mut self, payload: &mut Payload) -> Result<(), DetailedProblem> {
         let _permit = self.call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
-        self.call.record_audit(AuditAction::ImportDeviceIdentities, "", "").await?;
+        if !self.call.review.is_dry_run() {
+            self.call.record_audit(AuditAction::ImportDeviceIdentities, "", "").await?;
+        }
 
         let mut line = Vec::new();
         while let Some(chunk) = timeout(CHUNK_TIMEOUT, payload.next()).await.map_err(|_| Problem::BODY_TOO_SLOW)? {
@@ -136,13 +132,13 @@ impl<'a> Import<'a> {
         self.commit().await
     }
 
-    async fn add_line(&mut self, line: &[u8]) -> Result<(), Stopped> {
+    async fn add_line(&mut self, line: &[u8]) -> Result<(), DetailedProblem> {
         self.line_number += 1;
         match parse_line(line, self.call.worker.client_id_bytes_max) {
             Ok(change) => self.batch.extend(change),
             Err(problem) => {
                 self.commit().await?;
-                return Err(Stopped(INVALID, format!("line {}: {problem}", self.line_number)));
+                return Err(DetailedProblem::new(INVALID, format!("line {}: {problem}", self.line_number)));
             }
         }
 
@@ -154,7 +150,7 @@ impl<'a> Import<'a> {
         Ok(())
     }
 
-    async fn commit(&mut self) -> Result<(), Stopped> {
+    async fn commit(&mut self) -> Result<(), DetailedProblem> {
         if let Err(AccessLost::Denied(problem) | AccessLost::Unverified(problem)) = self.reader.check_access().await {
             return Err(problem.into());
         }
@@ -162,67 +158,52 @@ impl<'a> Import<'a> {
         let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
 
-        let previewed = self.preview(&batch).await?;
-        let is_changed = |at: &usize| previewed.get(*at) != Some(&IdentityOutcome::Unchanged);
-        let changed = (0..batch.len()).filter(is_changed).map(|at| &batch[at]);
-        if let Some(session) = foreign_sessions::first_unconfirmed(self.call, changed).await? {
-            return Err(Stopped(FOREIGN_SESSION, session.describe_with_id()));
+        // The changes before the first conflict are applied, like the lines before an invalid one.
+        let mut planned = plan::of(self.call, &batch).await?;
+        let valid = planned.iter().take_while(|planned| planned.conflict.is_none()).count();
+        let conflict = planned.drain(valid..).next().and_then(|planned| planned.conflict);
+        batch.truncate(valid);
+
+        self.consent.spend(&plan::findings(&batch, &planned))?;
+        for ((client_id, _), planned) in batch.iter().zip(&planned) {
+            self.tally.add(client_id, &planned.effects);
         }
 
-        let first_rejected =
-            |all: &[IdentityOutcome]| all.iter().position(|one| *one == IdentityOutcome::TooManyProperties);
-        let rest = batch.split_off(first_rejected(&previewed).unwrap_or(batch.len()));
-        let outcomes = self.propose(&batch, previewed).await?;
+        if !self.call.review.is_dry_run() {
+            self.apply(&batch, planned.iter().map(|planned| planned.outcome)).await?;
+        }
+
+        conflict.map_or(Ok(()), |conflict| Err(DetailedProblem::new(INVALID, conflict)))
+    }
+
+    async fn apply(
+        &mut self,
+        batch: &Changes,
+        planned: impl Iterator<Item = IdentityOutcome>,
+    ) -> Result<(), DetailedProblem> {
+        let call = self.call;
+        let attempt = || call.in_runtime(call.deps.identities.change(batch.to_vec()));
+        let (mut outcomes, is_retry) = with_retries(attempt).await.map_err(Problem::from)?;
+
+        // A failed attempt may have been applied, so only the plan shows what a retried batch has changed.
+        if is_retry {
+            outcomes.iter_mut().zip(planned).for_each(|(outcome, planned)| *outcome = outcome.after_retry(planned));
+        }
+
         let count = |wanted| outcomes.iter().filter(|outcome| **outcome == wanted).count() as u64;
         self.totals.created += count(IdentityOutcome::Created);
-
         self.totals.updated += count(IdentityOutcome::Updated);
         self.totals.unchanged += count(IdentityOutcome::Unchanged);
-        self.generated += effects::count_generated(&batch, &outcomes);
-        effects::disconnect_excluded(self.call, &batch, &outcomes).await?;
-        effects::disconnect_replaced_keys(self.call, &batch, &outcomes).await?;
 
-        if let Some((client_id, _)) = first_rejected(&outcomes).map_or(rest.first(), |at| batch.get(at)) {
-            return Err(Stopped(INVALID, merge_error(client_id)));
+        effects::disconnect_excluded(call, batch, &outcomes).await?;
+        effects::disconnect_replaced_keys(call, batch, &outcomes).await?;
+
+        if let Some(at) = outcomes.iter().position(|outcome| *outcome == IdentityOutcome::TooManyProperties) {
+            return Err(DetailedProblem::new(INVALID, plan::too_many_labels(&batch[at].0)));
         }
 
         if count(IdentityOutcome::Full) > 0 { Err(FULL.into()) } else { Ok(()) }
     }
-
-    async fn preview(&self, batch: &Changes) -> Result<Vec<IdentityOutcome>, Problem> {
-        Ok(with_retries(|| self.call.in_runtime(self.call.deps.identities.preview(batch.to_vec()))).await?.0)
-    }
-
-    /// A failed attempt may have been applied, so only the preview shows what a retried batch has changed.
-    async fn propose(
-        &mut self,
-        batch: &Changes,
-        previewed: Vec<IdentityOutcome>,
-    ) -> Result<Vec<IdentityOutcome>, Problem> {
-        let call = self.call;
-        let store = &self.call.deps.identities;
-        let (mut outcomes, is_retry) = with_retries(|| call.in_runtime(store.change(batch.to_vec()))).await?;
-        if is_retry && previewed.is_empty() {
-            self.totals.warnings = vec![UNCERTAIN_COUNTS.to_owned()];
-        } else if is_retry {
-            outcomes.iter_mut().zip(previewed).for_each(|(outcome, before)| *outcome = outcome.after_retry(before));
-        }
-
-        Ok(outcomes)
-    }
-}
-
-/// Also returns whether an attempt has failed.
-async fn with_retries<T, F>(attempt: impl Fn() -> F) -> Result<(T, bool), IdentitiesUnavailable>
-where
-    F: Future<Output = Result<T, IdentitiesUnavailable>>,
-{
-    for failures in 0..BATCH_ATTEMPTS {
-        if let Ok(result) = attempt().await {
-            return Ok((result, failures > 0));
-        }
-    }
-    Err(IdentitiesUnavailable)
 }
 
 /// Returns `None` for an empty line. The error never quotes a key.

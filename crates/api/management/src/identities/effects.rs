@@ -1,4 +1,4 @@
-//! What a change of identities does to devices that log in with other credentials. A PUT and an import share it.
+//! Ends the connections that a committed change of identities no longer admits. A PUT and an import share it.
 
 use crate::call::Call;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -11,8 +11,23 @@ use std::collections::BTreeSet;
 pub(super) const STATUS_BATCH_MAX: usize = 1000;
 /// The number of clients that are checked or disconnected at once.
 pub(super) const CLIENT_CONCURRENCY: usize = 32;
+/// How often a read or a batch is attempted. Repeating a batch has the same result, except that a key is regenerated.
+const ATTEMPTS_MAX: usize = 3;
 
 pub(super) type Changes = [(ClientId, IdentityChange)];
+
+/// Also returns whether an attempt has failed.
+pub(super) async fn with_retries<T, E, F: Future<Output = Result<T, E>>>(
+    attempt: impl Fn() -> F,
+) -> Result<(T, bool), E> {
+    for failures in 0..ATTEMPTS_MAX - 1 {
+        if let Ok(result) = attempt().await {
+            return Ok((result, failures > 0));
+        }
+    }
+
+    attempt().await.map(|result| (result, true))
+}
 
 fn updates<'a>(
     changes: &'a Changes,
@@ -135,26 +150,4 @@ async fn kick(call: &Call<'_>, client_ids: &[ClientId]) -> Result<(), Problem> {
     });
 
     Ok(call.in_runtime(kicks.buffer_unordered(CLIENT_CONCURRENCY).try_collect::<()>()).await?)
-}
-
-/// Counts the new identities with generated keys, which no device can have yet.
-pub(super) fn count_generated(changes: &Changes, outcomes: &[IdentityOutcome]) -> usize {
-    let generates = |update: &IdentityUpdate| {
-        !update.is_keyless()
-            && matches!((&update.primary_key, &update.secondary_key), (KeyUpdate::Initial(_), KeyUpdate::Initial(_)))
-    };
-    updates(changes, outcomes)
-        .filter(|(_, update, outcome)| *outcome == IdentityOutcome::Created && generates(update))
-        .count()
-}
-
-/// Returns a warning if new keys keep other credentials from `count` client ids.
-pub(super) fn reservation_warning(call: &Call<'_>, count: usize) -> Option<String> {
-    let ids = if count == 1 { "client id is" } else { "client ids are" };
-    (count > 0 && call.deps.admission.client_id_rules().identities_reserve).then(|| {
-        format!(
-            "{count} {ids} now reserved for device tokens, so logins with a password or a certificate are rejected; \
-             to only label a device, use a keyless identity (--keyless, or `rollcall devices remove-keys`)"
-        )
-    })
 }

@@ -2,18 +2,25 @@
 
 pub(super) mod bulk;
 mod effects;
-mod foreign_sessions;
+mod harm;
 mod json;
+mod plan;
 pub(super) mod sheet;
 
 use crate::{
-    call::Call, clients::path_client_id, condition, device_leftovers, json_body::body,
-    resources::problems::DetailedProblem,
+    call::Call,
+    check::Report,
+    clients::path_client_id,
+    condition,
+    consent::{Consent, ConsentParameter},
+    detailed_problem::DetailedProblem,
+    device_leftovers,
+    json_body::body,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use foreign_sessions::FOREIGN_SESSION;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use harm::Effect;
 use json::{into_change, new_client_id, summary};
 pub(super) use json::{with_keys, without_keys};
 use rollcall_api_model as api;
@@ -21,9 +28,9 @@ use rollcall_cluster::{AuditAction, Condition};
 use rollcall_contracts::IdentitiesUnavailable;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use rollcall_identities::{
-    Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, KeyUpdate, PROPERTIES_MAX, Precondition,
+    Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, KeyUpdate, Precondition,
 };
-use rollcall_types::{ClientId, PartitionId};
+use rollcall_types::{ClientId, PartitionId, formats};
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
@@ -41,10 +48,6 @@ const FULL: Problem = Problem::new(
     "limit_reached",
     "the device identities of a partition have reached their limit; delete some, or enlarge the smallest node",
 );
-
-fn merge_error(client_id: &ClientId) -> String {
-    format!("with its stored properties, {:?} would have more than {PROPERTIES_MAX}", client_id.as_str())
-}
 
 /// Runs the query on every partition, and returns the pages in the order of the partitions.
 pub(super) async fn query_all(call: &Call<'_>, query: &IdentityPageQuery) -> Result<Vec<IdentityPage>, Problem> {
@@ -101,9 +104,10 @@ async fn find(call: &Call<'_>, client_id: &ClientId) -> Result<Identity, Problem
     params(("client_id" = String, Path, description = "the client id", min_length = 1)),
     responses((status = 200, description = "success", body = api::DeviceIdentity)),
 )]
-pub(super) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
+pub(super) async fn get(call: &Call<'_>, request: &Request, text: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = path_client_id(call, text)?;
-    Ok(json(StatusCode::OK, &without_keys(&client_id, find(call, &client_id).await?)))
+    let identity = find(call, &client_id).await?;
+    Ok(condition::json_with_etag(request, StatusCode::OK, identity.tag(), &without_keys(&client_id, identity)))
 }
 
 /// Returns one device identity with its keys.
@@ -124,7 +128,7 @@ pub(super) async fn keys(call: &Call<'_>, text: &str) -> Result<Response<Bytes>,
 #[utoipa::path(
     put,
     path = "/api/v1/device-identities/{client_id}",
-    params(("client_id" = String, Path, description = "the client id", min_length = 1), ("replace_sessions" = Option<bool>, Query, description = "confirms that another user loses its persistent session with this client id"), ("If-Match" = Option<String>, Header, description = "* to apply only if the identity exists"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the identity does not exist yet")),
+    params(("client_id" = String, Path, description = "the client id", min_length = 1), ConsentParameter, ("If-Match" = Option<String>, Header, description = "apply only if the identity has this ETag; * matches any existing one"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the identity does not exist yet")),
     request_body = api::GivenIdentity,
     responses((status = 200, description = "updated", body = api::DeviceIdentity), (status = 201, description = "created", body = api::DeviceIdentity)),
 )]
@@ -133,45 +137,82 @@ pub(super) async fn put(
     request: &mut Request,
     text: &str,
 ) -> Result<Response<Bytes>, DetailedProblem> {
-    let only_if = match condition::from_request(request)? {
-        Condition::Always => Precondition::None,
-        Condition::Absent => Precondition::Absent,
-        Condition::Present => Precondition::Present,
-        // An identity has no ETag, so none matches.
-        Condition::Tagged(_) => return Err(Problem::PRECONDITION_FAILED.into()),
-    };
-
+    let condition = condition::from_request(request)?;
     let given: api::GivenIdentity = body(request, BODY_ERROR).await?;
     if given.client_id.as_ref().is_some_and(|other| other != text) {
         return Err(INVALID.with_detail("the client_id in the body does not match the one in the path").into());
     }
 
     let summary = summary(&given);
-    let checked = new_client_id(text, call.worker.client_id_bytes_max)
-        .and_then(|id| Ok((id, into_change(given, only_if, KeyUpdate::Set)?)));
-    let (client_id, update) = match checked {
-        Ok(valid) => valid,
-        Err(problem) => return Ok(INVALID.response_with_detail(&problem)),
-    };
+    let invalid = |problem| DetailedProblem::new(INVALID, problem);
+    let client_id = new_client_id(text, call.worker.client_id_bytes_max).map_err(invalid)?;
+    let only_if = precondition(call, &client_id, &condition).await?;
+    let update = into_change(given, only_if, KeyUpdate::Set).map_err(invalid)?;
 
-    if let Some(session) = foreign_sessions::first_unconfirmed(call, [&(client_id.clone(), update.clone())]).await? {
-        return Err(DetailedProblem::new(FOREIGN_SESSION, session.describe_with_id()));
+    let findings = plan_one(call, (client_id.clone(), update.clone())).await?;
+    Consent::of_request(call)?.spend(&findings).map_err(|problem| problem.followed_by("nothing was changed"))?;
+    if call.review.is_dry_run() {
+        call.review.set_report(Report { findings, ..Report::default() });
+        return Ok(condition::no_content());
     }
 
-    let before = call.in_runtime(call.deps.identities.usage(&client_id)).await.map_err(Problem::from)?;
-    let has_other_login = before.holder.is_some() && !before.identity.is_some_and(|identity| identity.has_keys());
-    let status = match change(call, &client_id, update, AuditAction::PutDeviceIdentity, &summary).await? {
-        IdentityOutcome::Created => StatusCode::CREATED,
-        IdentityOutcome::NotFound | IdentityOutcome::AlreadyExists => return Err(Problem::PRECONDITION_FAILED.into()),
-        IdentityOutcome::Full => return Err(FULL.into()),
-        IdentityOutcome::TooManyProperties => return Ok(INVALID.response_with_detail(&merge_error(&client_id))),
-        IdentityOutcome::Updated | IdentityOutcome::Unchanged | IdentityOutcome::Deleted => StatusCode::OK,
-    };
+    let outcome = change(call, &client_id, update, AuditAction::PutDeviceIdentity, &summary).await?;
+    let status = status_of(&client_id, outcome)?;
 
     let identity = find(call, &client_id).await?;
-    let warnings =
-        Vec::from_iter(effects::reservation_warning(call, usize::from(has_other_login && identity.has_keys())));
-    Ok(json(status, &api::DeviceIdentity { warnings, ..with_keys(&client_id, identity) }))
+    let tag = identity.tag();
+    let warnings = findings.into_iter().filter(|one| one.is_warning()).map(|one| one.message).collect();
+    Ok(condition::json_with_etag(
+        request,
+        status,
+        tag,
+        &api::DeviceIdentity { warnings, ..with_keys(&client_id, identity) },
+    ))
+}
+
+async fn precondition(call: &Call<'_>, client_id: &ClientId, condition: &Condition) -> Result<Precondition, Problem> {
+    match condition {
+        Condition::Always => return Ok(Precondition::None),
+        Condition::Absent => return Ok(Precondition::Absent),
+        Condition::Present => return Ok(Precondition::Present),
+        Condition::Tagged(_) => {}
+    }
+
+    let tag = call.in_runtime(call.deps.identities.get(client_id)).await?.map(|identity| identity.tag());
+    let tag = tag.filter(|tag| condition.is_met_by(Some(*tag))).ok_or(Problem::PRECONDITION_FAILED)?;
+
+    let has_tags = call.read_state(|state| state.ensure_format_adopted(formats::IDENTITY_TAGS).is_ok())?;
+    Ok(if has_tags { Precondition::Tagged(tag) } else { Precondition::Present })
+}
+
+async fn plan_one(
+    call: &Call<'_>,
+    change: (ClientId, IdentityChange),
+) -> Result<Vec<api::ChangeFinding>, DetailedProblem> {
+    let changes = [change];
+    let mut planned = plan::of(call, &changes).await?;
+
+    for planned in &mut planned {
+        status_of(&changes[0].0, planned.outcome)?;
+        if let Some(conflict) = planned.conflict.take() {
+            return Err(DetailedProblem::new(INVALID, conflict));
+        }
+
+        // The request itself says these.
+        planned.effects.retain(|effect| !matches!(effect, Effect::Disabled | Effect::Created | Effect::Updated));
+    }
+
+    Ok(plan::findings(&changes, &planned))
+}
+
+fn status_of(client_id: &ClientId, outcome: IdentityOutcome) -> Result<StatusCode, DetailedProblem> {
+    match outcome {
+        IdentityOutcome::Created => Ok(StatusCode::CREATED),
+        IdentityOutcome::Updated | IdentityOutcome::Unchanged | IdentityOutcome::Deleted => Ok(StatusCode::OK),
+        IdentityOutcome::NotFound | IdentityOutcome::AlreadyExists => Err(Problem::PRECONDITION_FAILED.into()),
+        IdentityOutcome::Full => Err(FULL.into()),
+        IdentityOutcome::TooManyProperties => Err(DetailedProblem::new(INVALID, plan::too_many_labels(client_id))),
+    }
 }
 
 /// Deletes a device identity, and disconnects the device.

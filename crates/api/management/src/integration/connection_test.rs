@@ -2,12 +2,9 @@
 
 use crate::{
     call::Call,
+    detailed_problem::DetailedProblem,
     integration,
-    resources::{
-        operations::ResourceOperations,
-        problems::{DetailedProblem, INVALID_RESOURCE},
-        read_json,
-    },
+    resources::{operations::ResourceOperations, problems::INVALID_RESOURCE, read_json},
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! The steps that all manifest endpoints share: reading a body, catching up, and committing.
 
-use crate::{call::Call, resources::problems::DetailedProblem};
+use crate::{call::Call, detailed_problem::DetailedProblem};
 use actix_http::{Request, StatusCode};
 use rollcall_cluster::{Condition, ManagedChange};
 use rollcall_http_gateway::{error_response::Problem, request::body};

@@ -4,7 +4,7 @@ use super::{
     context::{BUSY, catch_up, offload, read_body},
     records,
 };
-use crate::{alert_webhooks, call::Call, resources::problems::DetailedProblem, sso_names, webhook_parts};
+use crate::{alert_webhooks, call::Call, detailed_problem::DetailedProblem, sso_names, webhook_parts};
 use actix_http::Request;
 use rollcall_api_model::GivenManifest;
 use rollcall_cluster::{AuditAction, ResourceChange, Resources};

@@ -3,8 +3,8 @@
 use crate::{
     call::Call,
     check::resources::{self, Backlog},
+    detailed_problem::DetailedProblem,
     discarding::RECORDS_PENDING,
-    resources::problems::DetailedProblem,
 };
 use rollcall_api_model::{ChangeAction, ChangeTarget, ManifestPlan};
 use rollcall_http_gateway::error_response::Problem;

@@ -8,7 +8,8 @@ use crate::{
     call::Call,
     check::{DRY_RUN_TIMEOUT, WRITE_TIMEOUT},
     condition,
-    resources::problems::{CHANGE_PENDING, DetailedProblem},
+    detailed_problem::DetailedProblem,
+    resources::problems::CHANGE_PENDING,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;

@@ -8,7 +8,7 @@ use crate::{
     },
     call::Call,
     condition,
-    resources::problems::DetailedProblem,
+    detailed_problem::DetailedProblem,
     sso_names::reject_reserved,
 };
 use actix_http::{Request, Response, StatusCode};

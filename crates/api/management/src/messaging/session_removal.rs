@@ -12,7 +12,7 @@ use rollcall_cluster::{AuditAction, ClusterState};
 use rollcall_contracts::{OfflineSession, SessionCursor, StatusError};
 use rollcall_expression::{ClientInfo, TextPattern};
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use rollcall_types::{ClientId, InboxGroup};
+use rollcall_types::{ClientId, ClusterTime, InboxGroup};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 const STEP_DURATION: Duration = Duration::from_secs(5);
 
 const BODY_ERROR: &str = "the body must be like {\"client_id\":\"till-*\",\"offline_for_s\":86400}, and may have \
-                          username, all, dry_run and after";
+                          username, all, dry_run, as_of and after";
 const BAD_PATTERN: Problem =
     Problem::invalid("invalid_selection", "a pattern of client ids or user names must be 1 to 1024 bytes long");
 const SELECTS_EVERYTHING: Problem = Problem::invalid(
@@ -55,12 +55,12 @@ impl Selection {
         Ok(selection)
     }
 
-    /// Judges the time offline as of the start of the request, which was `elapsed` ago.
+    /// Judges the time offline as of the start of the dry run, which was `elapsed` ago.
     fn matches(&self, session: &OfflineSession, elapsed: Duration) -> bool {
         let client_id = session.client_id.as_str();
         let client = ClientInfo { client_id, username: &session.username, certificate: None };
 
-        session.offline_ms / 1_000 >= self.offline_for_s + elapsed.as_secs()
+        Duration::from_millis(session.offline_ms) >= Duration::from_secs(self.offline_for_s) + elapsed
             && self.client_id.as_ref().is_none_or(|pattern| pattern.matches(client_id, client))
             && self.username.as_ref().is_none_or(|pattern| pattern.matches(&session.username, client))
     }
@@ -100,11 +100,12 @@ async fn run_step(
     let clients = &call.deps.clients;
     let interrupted = Problem::not_applied(true).with_detail(INTERRUPTED_ERROR);
     let started = Instant::now();
-    let mut result = RemovedSessions::default();
+    let as_of = given.as_of.map_or_else(|| call.deps.access.now(), ClusterTime);
+    let mut result = RemovedSessions { as_of: as_of.0, ..RemovedSessions::default() };
     let mut is_audited = false;
 
     loop {
-        let elapsed = started.elapsed();
+        let elapsed = Duration::from_millis(call.deps.access.now().since(as_of));
         let page = match call.in_runtime(clients.offline_sessions(cursor)).await {
             Ok(page) => page,
             Err(_) if is_audited => return Err(interrupted),

@@ -11,13 +11,14 @@ pub(super) mod warning;
 
 use crate::{
     call::Call,
-    condition, discarding,
+    condition,
+    detailed_problem::DetailedProblem,
+    discarding,
     fleets::{self, mute_expiry},
 };
 use actix_http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use operations::ResourceOperations;
-use problems::DetailedProblem;
 use rollcall_api_model::{ResourceKindInfo, ResourceKinds, Resources};
 use rollcall_cluster::{ManagedChange, ResourceKey};
 use rollcall_contracts::Role;

@@ -3,8 +3,8 @@
 use super::{
     openapi,
     operations::{ResourceError, ResourceOperations, Written},
-    problems::DetailedProblem,
 };
+use crate::detailed_problem::DetailedProblem;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;

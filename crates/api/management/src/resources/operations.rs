@@ -45,6 +45,16 @@ struct PreparedPut {
     warning: Option<ResourceWarning>,
 }
 
+impl PreparedPut {
+    /// Rejects a write that would delete a secret without naming it.
+    fn keeping_secrets(self) -> Result<Self, ResourceError> {
+        match &self.warning {
+            Some(lost) => Err(ResourceError::Invalid(InvalidResource::new(&lost.field, &lost.message))),
+            None => Ok(self),
+        }
+    }
+}
+
 /// Why an operation failed. Nothing was changed, except possibly after `NoQuorum`.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum ResourceError {
@@ -150,16 +160,9 @@ impl<'a> ResourceOperations<'a> {
     }
 
     async fn put_once(&self, name: &str, body: Value, only_if: Condition) -> Result<Written, ResourceError> {
-        let PreparedPut { put, only_if, is_new, warning } = self.prepare_put(name, body, only_if)?;
+        let PreparedPut { put, only_if, is_new, .. } = self.prepare_put(name, body, only_if)?.keeping_secrets()?;
         self.submit(only_if, ManagedChange::PutResource(Box::new(put))).await?;
-        let mut resource = self.current_view(name)?;
-
-        // It comes first, because no later read repeats it.
-        if let Some(warning) = warning {
-            resource.body.warnings.insert(0, warning_response(warning));
-        }
-
-        Ok(Written { is_new, resource })
+        Ok(Written { is_new, resource: self.current_view(name)? })
     }
 
     /// Validates a body as [`Self::put`] does. It may refer to resources that do not exist yet.
@@ -169,7 +172,7 @@ impl<'a> ResourceOperations<'a> {
         body: Value,
         only_if: Condition,
     ) -> Result<ManagedChange, ResourceError> {
-        let put = self.prepare_put(name, body, only_if)?.put;
+        let put = self.prepare_put(name, body, only_if)?.keeping_secrets()?.put;
         self.require_format(put.content.format).map(|()| ManagedChange::PutResource(Box::new(put)))
     }
 
@@ -318,7 +321,8 @@ pub(crate) fn unchanged(tag: Option<u64>) -> Condition {
 
 fn withheld_secrets_warning(fields: &[&str]) -> Option<ResourceWarning> {
     let message = format!(
-        "stored secrets are not kept when the type, host, port or options change or TLS is weakened; give {} again",
+        "stored secrets are not kept when the type, host, port or options change or TLS is weakened; give {} again, \
+         or null to remove a secret",
         fields.join(" and ")
     );
     Some(ResourceWarning::new("secrets_not_kept", *fields.first()?, message))

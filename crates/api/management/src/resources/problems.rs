@@ -1,15 +1,11 @@
 //! Error responses of the resource endpoints. Their details name fields and resources, so they are built at run time.
 
 use super::operations::ResourceError;
-use crate::caller::refusal_problem;
-use actix_http::{Response, StatusCode};
-use bytes::Bytes;
+use crate::{caller::refusal_problem, detailed_problem::DetailedProblem};
+use actix_http::StatusCode;
 use rollcall_cluster::{ClusterRefusal, RESOURCE_USES_MAX};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_resources::DynResourceKind;
-
-/// The maximum length of a detail, which may quote a name or a field of the request.
-const DETAIL_BYTES_MAX: usize = 1024;
 
 pub(crate) const INVALID_RESOURCE: Problem = Problem::invalid("invalid_resource", "the resource is invalid");
 pub(crate) const CHANGE_PENDING: Problem = Problem::unavailable(
@@ -24,23 +20,7 @@ pub(crate) const RESOURCE_IN_USE: Problem =
 const USED_RESOURCE_MISSING: Problem =
     Problem::new(StatusCode::CONFLICT, "used_resource_missing", "this resource uses one that does not exist");
 
-/// A [`Problem`] whose static detail may be replaced.
-pub(crate) struct DetailedProblem {
-    problem: Problem,
-    detail: Option<String>,
-}
-
-impl From<Problem> for DetailedProblem {
-    fn from(problem: Problem) -> Self {
-        DetailedProblem { problem, detail: None }
-    }
-}
-
 impl DetailedProblem {
-    pub(crate) fn new(problem: Problem, detail: String) -> Self {
-        DetailedProblem { problem, detail: Some(shorten(detail)) }
-    }
-
     pub(crate) fn of(error: ResourceError, kind: &DynResourceKind, name: &str) -> Self {
         let DynResourceKind { singular, path, .. } = kind;
         let (problem, detail) = match error {
@@ -84,25 +64,4 @@ impl DetailedProblem {
 
         DetailedProblem::new(problem, detail)
     }
-
-    pub(crate) fn response(&self) -> Response<Bytes> {
-        match &self.detail {
-            Some(detail) => self.problem.response_with_detail(detail),
-            None => self.problem.response(),
-        }
-    }
-}
-
-/// Cuts out the middle of a long detail, because the field is at its start and the problem at its end.
-fn shorten(detail: String) -> String {
-    const ELLIPSIS: &str = "…";
-    const KEPT_BYTES: usize = (DETAIL_BYTES_MAX - ELLIPSIS.len()) / 2;
-
-    if detail.len() <= DETAIL_BYTES_MAX {
-        return detail;
-    }
-
-    let head = detail.floor_char_boundary(KEPT_BYTES);
-    let tail = detail.ceil_char_boundary(detail.len() - KEPT_BYTES);
-    format!("{}{ELLIPSIS}{}", &detail[..head], &detail[tail..])
 }

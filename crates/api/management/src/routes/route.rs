@@ -1,6 +1,6 @@
 //! One row of the route table, and the syntax in which it is written.
 
-use crate::{call::Call, path::PathParameters, resources::problems::DetailedProblem};
+use crate::{call::Call, detailed_problem::DetailedProblem, path::PathParameters};
 use actix_http::{Method, Request, Response};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;

@@ -151,9 +151,9 @@ route_table! {
     GET    "revocation-lists/{id}" Viewer (Read) => revocation_lists::get(call, &first);
     DELETE "revocation-lists/{id}" Admin () [DryRun] => revocation_lists::delete(call, first).await;
     GET    "device-identities" Viewer (Read) => identities::list(call).await;
-    POST   "device-identities" Admin () => identities::bulk::import(call, request).await;
-    GET    "device-identities/{client_id}" Viewer (Read) => identities::get(call, &first).await;
-    PUT    "device-identities/{client_id}" Admin () [Conditional] => identities::put(call, request, &first).await;
+    POST   "device-identities" Admin () [DryRun] => identities::bulk::import(call, request).await;
+    GET    "device-identities/{client_id}" Viewer (Read) => identities::get(call, request, &first).await;
+    PUT    "device-identities/{client_id}" Admin () [Conditional, DryRun] => identities::put(call, request, &first).await;
     DELETE "device-identities/{client_id}" Admin () [Conditional] => identities::delete(call, request, &first).await;
     POST   "device-sheets" Admin () => identities::sheet::import(call, request).await;
     POST   "device-sheets/check" Admin () => identities::sheet::check(call, request).await;
@@ -194,7 +194,7 @@ route_table! {
     GET    "fleets/{name}/labels" Viewer (Status, Read) [Fleets] => fleets::roll_call::labels(call, &first).await;
     // This POST is read-only.
     POST   "roll-call" Viewer (Status, Read) [Fleets] => fleets::roll_call::of_list(call, request).await;
-    POST   "fleets/{name}/retire" Operator () => fleets::retire::post(call, request, &first).await;
+    POST   "fleets/{name}/retire" Operator () [DryRun] => fleets::retire::post(call, request, &first).await;
     GET    "fleets/{name}/history" Viewer (Status, Read) [Fleets] => statistics::fleet_history(call, &first).await;
     GET    "alerts" Viewer (Status, Read) [Fleets] => fleets::queries::alerts(call).await;
     GET    "alert-webhooks" Viewer (Read) => alert_webhooks::list(call);

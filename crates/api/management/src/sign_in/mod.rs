@@ -5,8 +5,8 @@ pub(crate) mod public;
 use crate::{
     call::Call,
     condition,
+    detailed_problem::DetailedProblem,
     json_body::{BODY_BYTES_MAX, parse_body},
-    resources::problems::DetailedProblem,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;

@@ -4,9 +4,9 @@ use super::problem;
 use crate::{
     caller::{Caller, refusal_problem},
     condition,
+    detailed_problem::DetailedProblem,
     json_body::body,
     path::PREFIX,
-    resources::problems::DetailedProblem,
 };
 use actix_http::{Request, Response, StatusCode, header::AUTHORIZATION};
 use bytes::Bytes;

@@ -69,7 +69,9 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
 }
 
 pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    context.update(&path(parameters)?, &body(parameters)?, NOT_FOUND).await.map(|_| json!({}))
+    // The action has no way to confirm, and names each key and property that it replaces.
+    let path = format!("{}?confirm={}", path(parameters)?, api::CONFIRM_ALL);
+    context.update(&path, &body(parameters)?, NOT_FOUND).await.map(|_| json!({}))
 }
 
 pub(super) async fn delete(context: &Context<'_>, parameters: &Parameters) -> ActionResult {

@@ -42,6 +42,22 @@ impl CredentialChecks {
         PeerReply::CheckedClients(checked.into_iter().flatten().collect())
     }
 
+    pub(super) async fn keys_in_use(&self, client_ids: Vec<ClientId>) -> PeerReply {
+        let lookups = stream::iter(client_ids).map(|client_id| self.key_in_use(client_id));
+        let found: Vec<_> = lookups.buffer_unordered(KEY_CHECKS_IN_FLIGHT_MAX).collect().await;
+
+        PeerReply::KeysInUse(found.into_iter().flatten().collect())
+    }
+
+    async fn key_in_use(&self, client_id: ClientId) -> Option<(ClientId, usize)> {
+        let connection = self.registry.connection_of(&client_id)?;
+        let Some(Credential::DeviceKey(used)) = &connection.account.credential else { return None };
+
+        let identity = self.identities.as_ref()?.get(&client_id).await.ok()??;
+        let position = identity.keys().position(|key| *key == **used)?;
+        Some((client_id, position))
+    }
+
     /// Returns the client id if this node has its connection, and has closed it or found its login valid.
     async fn check_device_key(&self, client_id: ClientId) -> Option<ClientId> {
         // A CONNECT in flight may have confirmed its key just before the change.

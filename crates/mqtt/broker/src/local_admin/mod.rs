@@ -174,6 +174,7 @@ impl LocalAdmin {
                 self.credentials.overlap_usage(&username, &after, limit).await
             }
             PeerRequest::CheckDeviceKeys(client_ids) => self.credentials.check_device_keys(client_ids).await,
+            PeerRequest::ListKeysInUse(client_ids) => self.credentials.keys_in_use(client_ids).await,
             PeerRequest::PollPacketTrace { id, filter } => {
                 self.packet_traces.poll(id, &filter).map_or(PeerReply::Unavailable, PeerReply::PacketTrace)
             }

@@ -175,6 +175,8 @@ pub enum PeerRequest {
     },
     /// Closes the connections of these clients that logged in with a key that their identity no longer has.
     CheckDeviceKeys(Vec<ClientId>),
+    /// Returns with which of their keys these clients have logged in. Read-only.
+    ListKeysInUse(Vec<ClientId>),
 }
 
 /// A connected member of a shared subscription.
@@ -266,6 +268,8 @@ pub enum PeerReply {
     OverlapUsage(OverlapUsage),
     /// The requested clients that the node has and has checked.
     CheckedClients(Vec<ClientId>),
+    /// The position of each connected client's key among those of its identity.
+    KeysInUse(Vec<(ClientId, usize)>),
 }
 
 /// The recipients on one node that a waiting source delays.

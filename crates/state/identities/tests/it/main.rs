@@ -163,3 +163,20 @@ fn a_user_name_stays_until_a_change_sets_or_removes_it() {
         assert_eq!(state.get(&id("a")).unwrap().username.as_deref(), username);
     }
 }
+
+#[test]
+fn a_tagged_change_applies_only_to_the_version_that_was_read() {
+    let mut state = IdentityState::default();
+    let disable = |tag| IdentityUpdate { only_if: Precondition::Tagged(tag), enabled: Some(false), ..update(1) };
+    let apply = |state: &mut IdentityState, update| {
+        let changes = vec![(id("a"), IdentityChange::Put(update))];
+        state.apply(7, IdentityCommand { bytes_max: u64::MAX, changes }).outcomes[0]
+    };
+    assert_eq!(apply(&mut state, disable(0)), Outcome::NotFound);
+
+    apply(&mut state, update(1));
+    let tag = state.get(&id("a")).unwrap().tag();
+
+    assert_eq!(apply(&mut state, disable(tag)), Outcome::Updated);
+    assert_eq!(apply(&mut state, disable(tag)), Outcome::AlreadyExists);
+}

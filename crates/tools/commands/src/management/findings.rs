@@ -75,6 +75,12 @@ pub(super) fn print(findings: &[ChangeFinding]) {
     }
 }
 
+pub(super) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        output::print_stderr(format_args!("warning: {}", printable(warning)));
+    }
+}
+
 pub(super) fn dry_run_put(
     arguments: &ManagementArguments,
     path: &str,
@@ -89,7 +95,7 @@ pub(super) fn dry_run_delete(arguments: &ManagementArguments, path: &str) -> Res
 }
 
 pub(super) fn print_dry_run(arguments: &ManagementArguments, response: &[u8]) -> Result<(), Failure> {
-    let DryRun { findings } =
+    let DryRun { findings, confirm } =
         serde_json::from_slice(response).map_err(|_| Failure::new("the response is not the result of a dry run"))?;
     if !arguments.json {
         print(&findings);
@@ -97,7 +103,7 @@ pub(super) fn print_dry_run(arguments: &ManagementArguments, response: &[u8]) ->
 
     output::print_result(
         arguments.json,
-        &json!({"dry_run": true, "findings": findings}),
+        &json!({"dry_run": true, "findings": findings, "confirm": confirm}),
         "dry run: nothing was changed",
     )
 }

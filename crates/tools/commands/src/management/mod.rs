@@ -11,6 +11,7 @@ mod capacity;
 mod client_details;
 pub mod client_id_rules;
 pub mod clients;
+mod consent;
 mod dead_letters;
 pub mod devices;
 mod duration;
@@ -303,6 +304,16 @@ impl Api {
     fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         let body = self.get(path)?;
         serde_json::from_slice(&body).map_err(|error| Failure::new(format!("{}: {error}", self.base)))
+    }
+
+    /// Like [`Self::read`], and also returns the value for `If-Match`.
+    fn read_with_etag<T: DeserializeOwned>(&self, path: &str) -> Result<(T, String), Failure> {
+        let response = self.request(path);
+        let etag = response.as_ref().ok().and_then(|it| it.headers().get("ETag")?.to_str().ok()).map(str::to_owned);
+
+        let body = self.read_response(response)?;
+        let object = serde_json::from_slice(&body).map_err(|error| Failure::new(format!("{}: {error}", self.base)))?;
+        Ok((object, etag.ok_or_else(|| Failure::new("the response has no ETag; the node may run an older release"))?))
     }
 
     fn read_response(&self, answer: Result<Response<ureq::Body>, ureq::Error>) -> Result<Vec<u8>, Failure> {

@@ -3,6 +3,7 @@
 use super::{
     Api, Method,
     arguments::{ManagementArguments, SessionRemovalOptions},
+    consent,
 };
 use rollcall_api_model::{GivenSessionRemoval, REMOVAL_EXAMPLES_MAX, RemovedSessions};
 use rollcall_terminal::{
@@ -10,10 +11,7 @@ use rollcall_terminal::{
     output::{self, printable},
 };
 use serde_json::json;
-use std::{
-    io::{self, IsTerminal as _},
-    time::{Duration, Instant},
-};
+use std::time::Duration;
 
 /// Longer than a step of the node, with its waits for a quorum.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40);
@@ -26,12 +24,12 @@ pub(super) fn run(options: &SessionRemovalOptions, arguments: &ManagementArgumen
         offline_for_s: options.offline_for,
         all: options.all,
         dry_run: true,
+        as_of: None,
         after: None,
     };
 
     let mut selected = RemovedSessions::default();
     while run_step(&api, &mut request, &mut selected)? {}
-    let counted_at = Instant::now();
 
     let preview = describe_preview(&selected);
     if options.dry_run || selected.sessions == 0 {
@@ -40,16 +38,12 @@ pub(super) fn run(options: &SessionRemovalOptions, arguments: &ManagementArgumen
 
     output::print_stderr(&preview);
     if !options.yes {
-        confirm("these sessions", "remove them permanently?")?;
+        consent::ask("remove them permanently?", "removed")?;
     }
 
     request.dry_run = false;
     let mut removed = RemovedSessions::default();
     loop {
-        // The required time offline grows, so that a session that qualifies only after the count is not removed.
-        let waited_s = u32::try_from(counted_at.elapsed().as_secs()).unwrap_or(u32::MAX);
-        request.offline_for_s = Some(options.offline_for.unwrap_or(0).saturating_add(waited_s));
-
         let has_more = run_step(&api, &mut request, &mut removed).map_err(|failure| interrupted(&failure, &removed))?;
         if !has_more {
             return print_total(arguments, &removed, false, &describe_result(&removed));
@@ -72,24 +66,11 @@ fn run_step(api: &Api, request: &mut GivenSessionRemoval, total: &mut RemovedSes
     total.examples.extend(step.examples);
     total.examples.truncate(REMOVAL_EXAMPLES_MAX);
 
+    total.as_of = step.as_of;
+
+    request.as_of = Some(step.as_of);
     request.after = step.next;
     Ok(request.after.is_some())
-}
-
-/// Asks on a terminal, and fails anywhere else.
-pub(super) fn confirm(what: &str, question: &str) -> Result<(), Failure> {
-    if !io::stdin().is_terminal() {
-        return Err(Failure::new(format!("nothing was removed; add --yes to remove {what}")));
-    }
-
-    output::print_stderr(format_args!("{question} [y/N]"));
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(|error| Failure::io("cannot read the answer", &error))?;
-
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::new("nothing was removed")),
-    }
 }
 
 fn interrupted(failure: &Failure, removed: &RemovedSessions) -> Failure {

@@ -1,6 +1,9 @@
 //! Decides what each column of a sheet becomes, from its header and the user's choices.
 
-use super::{RowProblems, SheetOptions, UnknownColumns};
+use super::{
+    RowProblems, SheetOptions, UnknownColumns,
+    secrets::{may_be_secret, suggests_password},
+};
 use rollcall_api_model::SheetColumn;
 use rollcall_text_files::{Table, column_key};
 
@@ -9,45 +12,10 @@ pub(super) const CLIENT_ID_KEYS: [&str; 3] = ["clientid", "mqttclientid", "devic
 const USERNAME_KEYS: [&str; 7] = ["username", "mqttusername", "mqttuser", "benutzername", "login", "user", "userid"];
 const PASSWORD_KEYS: [&str; 7] = ["password", "mqttpassword", "devicepassword", "passwort", "passwd", "pwd", "pass"];
 const PRIMARY_KEY_KEYS: [&str; 2] = ["primarykey", "devicekey"];
-const ENABLED_KEYS: [&str; 2] = ["enabled", "status"];
 const LABEL_PREFIXES: [&str; 2] = ["property", "label"];
 
-/// Every viewer can read labels, so a column with such a header does not become one along with the others.
-const SECRET_ENDINGS: [&str; 5] = ["key", "psk", "pin", "puk", "hash"];
-const SECRET_PARTS: [&str; 12] = [
-    "secret",
-    "token",
-    "credential",
-    "apikey",
-    "appkey",
-    "accesskey",
-    "privatekey",
-    "sessionkey",
-    "connectionstring",
-    "pincode",
-    "pukcode",
-    "schlüssel",
-];
-const PASSWORD_ENDINGS: [&str; 3] = ["pass", "pw", "pwd"];
-const PASSWORD_PARTS: [&str; 16] = [
-    "passw",
-    "passphrase",
-    "passcode",
-    "kennwort",
-    "motdepasse",
-    "contraseña",
-    "contrasena",
-    "wachtwoord",
-    "senha",
-    "lösenord",
-    "hasło",
-    "пароль",
-    "密码",
-    "密碼",
-    "パスワード",
-    "비밀번호",
-];
-
+/// The number of rows from which a column is judged to hold secrets.
+const SAMPLE_ROWS_MAX: usize = 200;
 const EXAMPLES_MAX: usize = 3;
 const EXAMPLE_CHARS_MAX: usize = 40;
 
@@ -97,10 +65,10 @@ pub(super) struct Column {
 }
 
 impl Column {
-    fn new(number: usize, name: &str, kind: Kind) -> Column {
+    /// `values` are its first cells that are not empty.
+    pub(super) fn new(number: usize, name: &str, kind: Kind, values: &[&str]) -> Column {
         let words: Vec<String> =
             name.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).map(str::to_lowercase).collect();
-        let has_secret_name = suggests_password(name) || header_matches(name, &SECRET_ENDINGS, &SECRET_PARTS);
 
         let label = match declared_label(name) {
             Some(label) => label.to_owned(),
@@ -114,7 +82,7 @@ impl Column {
             label,
             is_free_text: kind == Kind::Unknown,
             can_be_label: !kind.is_credential() && kind != Kind::ClientId,
-            is_secret: kind.is_credential() || (kind == Kind::Unknown && has_secret_name),
+            is_secret: kind.is_credential() || (kind == Kind::Unknown && may_be_secret(name, values)),
             examples: Vec::new(),
         }
     }
@@ -149,25 +117,13 @@ impl Column {
     }
 }
 
-/// Returns true if the header contains one of the parts, or has a word with one of the endings, as in `SimPIN2`.
-fn header_matches(name: &str, endings: &[&str], parts: &[&str]) -> bool {
-    let key = column_key(name);
-    if parts.iter().any(|part| key.contains(*part)) {
-        return true;
-    }
-
-    let has_ending = |word: &str| endings.iter().any(|ending| word.ends_with(*ending));
-    has_ending(&key) || name.to_lowercase().split(|c: char| !c.is_alphabetic()).any(has_ending)
-}
-
-fn suggests_password(name: &str) -> bool {
-    header_matches(name, &PASSWORD_ENDINGS, &PASSWORD_PARTS)
-}
-
 /// Returns advice if the sheet has no column for passwords, and ignores one that may hold them.
 #[must_use]
 pub fn password_column_advice(columns: &[SheetColumn]) -> Option<String> {
-    if columns.iter().any(|column| matches!(recognize(&column.name), Some((Kind::Password, _)))) {
+    let is_password = |column: &SheetColumn| {
+        column.kind == Kind::Password.name() || matches!(recognize(&column.name), Some((Kind::Password, _)))
+    };
+    if columns.iter().any(is_password) {
         return None;
     }
 
@@ -176,7 +132,8 @@ pub fn password_column_advice(columns: &[SheetColumn]) -> Option<String> {
         .iter()
         .find(|column| ignored_kinds.contains(&column.kind.as_str()) && suggests_password(&column.name))?;
     Some(format!(
-        "the column {:?} is not imported; if it holds the devices' passwords, rename it to \"Password\"",
+        "the column {:?} is not imported; if it holds the devices' passwords, choose it as the password column \
+         (--password-column)",
         column.name
     ))
 }
@@ -200,7 +157,7 @@ pub(super) fn recognize(name: &str) -> Option<(Kind, usize)> {
         (Kind::Password, &PASSWORD_KEYS),
         (Kind::PrimaryKey, &PRIMARY_KEY_KEYS),
         (Kind::SecondaryKey, &["secondarykey"]),
-        (Kind::Enabled, &ENABLED_KEYS),
+        (Kind::Enabled, &["enabled"]),
     ];
 
     known.into_iter().find_map(|(kind, keys)| Some((kind, keys.iter().position(|known| *known == key)?)))
@@ -210,17 +167,66 @@ pub(super) fn has_logins(columns: &[Column]) -> bool {
     columns.iter().any(|column| matches!(column.kind, Kind::Username | Kind::Password))
 }
 
+/// Returns what the user's choices and the header say about each column.
+fn kinds(header: &[String], options: &SheetOptions, errors: &mut RowProblems) -> Vec<Kind> {
+    // Beside "Client ID", a column "Device ID" holds something else.
+    let meanings: Vec<_> = header.iter().map(|name| recognize(name)).collect();
+    let best = |meaning: &Option<(Kind, usize)>| {
+        let is_best = |(kind, rank): &(Kind, usize)| meanings.iter().flatten().all(|it| it.0 != *kind || it.1 >= *rank);
+        meaning.filter(is_best).map_or(Kind::Unknown, |(kind, _)| kind)
+    };
+    let mut kinds: Vec<Kind> = meanings.iter().map(best).collect();
+
+    // Without passwords, the user in another system's export is probably a person, who would get the client id.
+    let has_passwords = options.password_column.is_some() || kinds.contains(&Kind::Password);
+    for (kind, name) in kinds.iter_mut().zip(header).filter(|(kind, _)| **kind == Kind::Username) {
+        let is_own_format = options.id_column.is_none() && column_key(name).contains("username");
+        if !has_passwords && !is_own_format {
+            *kind = Kind::Unknown;
+        }
+    }
+
+    // The client id comes last, so that no other choice takes its column.
+    let choices = [
+        (&options.enabled_column, Kind::Enabled),
+        (&options.username_column, Kind::Username),
+        (&options.password_column, Kind::Password),
+        (&options.id_column, Kind::ClientId),
+    ];
+    for (selector, chosen) in choices {
+        let Some(selector) = selector else { continue };
+        kinds.iter_mut().filter(|kind| **kind == chosen).for_each(|kind| *kind = Kind::Unknown);
+
+        let mut is_found = false;
+        for index in (0..header.len()).filter(|index| selects(selector, *index, &header[*index])) {
+            kinds[index] = chosen;
+            is_found = true;
+        }
+
+        if !is_found {
+            errors.add_for_file(format!("the sheet has no column {selector:?}"));
+        }
+    }
+
+    kinds
+}
+
+/// A selector is a column's name, or `#NUMBER`.
+fn selects(selector: &str, index: usize, name: &str) -> bool {
+    match selector.strip_prefix('#').and_then(|digits| digits.parse::<usize>().ok()) {
+        Some(position) => position == index + 1,
+        None => column_key(name) == column_key(selector),
+    }
+}
+
 /// Returns one column for each cell of the header.
 pub(super) fn assign(table: &Table<'_>, options: &SheetOptions, errors: &mut RowProblems) -> Vec<Column> {
-    let meanings: Vec<_> = table.header.iter().map(|name| recognize(name)).collect();
+    let sample: Vec<Vec<String>> = table.sheet_rows().take(SAMPLE_ROWS_MAX).filter_map(|row| row.cells.ok()).collect();
+
     let mut columns = Vec::new();
-    for (index, name) in table.header.iter().enumerate() {
-        // Beside "Client ID", a column "Device ID" holds something else.
-        let kind = match meanings[index] {
-            Some((kind, rank)) if !meanings.iter().flatten().any(|other| other.0 == kind && other.1 < rank) => kind,
-            _ => Kind::Unknown,
-        };
-        columns.push(Column::new(index + 1, name, kind));
+    for (index, kind) in kinds(&table.header, options, errors).into_iter().enumerate() {
+        let values: Vec<&str> = sample.iter().map(|row| row[index].as_str()).filter(|cell| !cell.is_empty()).collect();
+        columns.push(Column::new(index + 1, &table.header[index], kind, &values));
     }
 
     for (selectors, kind) in [(&options.labels, Kind::Label), (&options.skip, Kind::Skipped)] {
@@ -256,12 +262,9 @@ pub(super) fn assign(table: &Table<'_>, options: &SheetOptions, errors: &mut Row
 
 /// Applies the user's choice to the columns that the selector names.
 fn choose(columns: &mut [Column], selector: &str, kind: Kind) -> Result<(), String> {
-    let position = selector.strip_prefix('#').and_then(|digits| digits.parse::<usize>().ok());
-    let key = column_key(selector);
-
     let mut is_found = false;
     for (index, column) in columns.iter_mut().enumerate() {
-        if !position.map_or_else(|| column_key(&column.name) == key, |position| position == index + 1) {
+        if !selects(selector, index, &column.name) {
             continue;
         }
 

@@ -147,12 +147,12 @@ impl<'a> RowReader<'a> {
 
     fn apply_options(&self, row: &mut Row, has_logins: bool) -> Result<(), String> {
         // Random keys would reserve the client id of a device whose password is only missing from the sheet.
-        if (self.options.keyless || has_logins) && !row.has_key() {
+        if (!self.options.generate_keys || has_logins) && !row.has_key() {
             row.identity.keyless = Some(true);
         }
 
         // The fleet's label alone must not replace the stored labels.
-        let merge = self.options.merge || row.identity.properties.is_none();
+        let merge = !self.options.replace_labels || row.identity.properties.is_none();
 
         if let Some(fleet) = &self.options.fleet {
             let labels = row.identity.properties.get_or_insert_default();
@@ -170,11 +170,20 @@ impl<'a> RowReader<'a> {
     }
 }
 
+pub(super) fn join_lines(cell: String) -> String {
+    if !cell.contains(['\n', '\r']) {
+        return cell;
+    }
+
+    cell.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
 /// The header of a joined file can have its columns in another order.
 fn is_header(client_id: &str, columns: &[Column], cells: &[String]) -> bool {
     let names_id_column = |cell: &str| matches!(recognize(cell), Some((Kind::ClientId, _)));
     let is_title = recognize(client_id).is_some() || columns.iter().any(|column| column.name == client_id);
-    is_title && cells.iter().any(|cell| names_id_column(cell))
+    let repeats_name = columns.iter().any(|column| column.kind == Kind::ClientId && column.name == client_id);
+    repeats_name || (is_title && cells.iter().any(|cell| names_id_column(cell)))
 }
 
 /// Removes the apostrophes with which an exported roll call keeps numbers, dates and formulas as text.
@@ -217,8 +226,8 @@ fn set_cell(row: &mut Row, column: &Column, cell: String) -> Result<(), String> 
 }
 
 fn validate_username(username: &str) -> Result<(), String> {
-    if is_spreadsheet_damage(username) {
-        return Err(format!("the user name {username:?} {}", spreadsheet_artifact(username).unwrap_or_default()));
+    if let Some(problem) = spreadsheet_artifact(username) {
+        return Err(format!("the user name {username:?} {problem}"));
     }
 
     let probe = User { username: username.to_owned(), password_hash: "$".to_owned(), role: Role::Client };

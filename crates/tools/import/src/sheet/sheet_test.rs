@@ -48,10 +48,57 @@ fn every_saved_form_gives_the_same_rows() {
 }
 
 #[test]
-fn only_a_sheet_without_logins_generates_keys() {
-    let keyless = |text: &str| Vec::from_iter(read(text).rows.iter().map(|row| row.identity.keyless == Some(true)));
-    assert_eq!(keyless(&format!("Device ID,Password,Primary key\na,p,\nb,,\nc,,{KEY}")), [true, true, false]);
-    assert_eq!(keyless("Device ID\na"), [false]);
+fn keys_are_generated_only_on_request_and_without_logins() {
+    let keyless = |text: &str, generate_keys| {
+        let sheet = Sheet::read(text.as_bytes(), &SheetOptions { generate_keys, ..with_labels() });
+        Vec::from_iter(sheet.rows.iter().map(|row| row.identity.keyless == Some(true)))
+    };
+
+    assert_eq!(keyless(&format!("Device ID,Password,Primary key\na,p,\nb,,\nc,,{KEY}"), true), [true, true, false]);
+    assert_eq!([false, true].map(|generate_keys| keyless("Device ID\na", generate_keys)), [[true], [false]]);
+}
+
+#[test]
+fn a_status_or_a_person_is_not_guessed_to_control_access() {
+    let sheet = read("Device ID,Status,User\na,0,Ada");
+    assert_eq!(rows(&sheet), ["a - - status=0 user=Ada"]);
+    assert_eq!(sheet.rows[0].identity.enabled, None);
+
+    let options = SheetOptions { enabled_column: Some("status".to_owned()), ..with_labels() };
+    assert_eq!(Sheet::read(b"Device ID,Status\na,2", &options).rows[0].identity.enabled, Some(false));
+}
+
+#[test]
+fn any_column_can_be_the_id_the_user_or_the_password() {
+    let text = b"Inventory\nThing name,Device ID,Account,Credentials\nm1,77,bus,hunter";
+    let unchosen = Sheet::read(b"Inventory, May\nThing name;Site;Model\nm1;oslo;a", &with_labels());
+    assert_eq!(Vec::from_iter(unchosen.columns.iter().map(|it| it.name.as_str())), ["Thing name", "Site", "Model"]);
+    assert!(errors(&unchosen).concat().contains("--id-column"));
+
+    let options = SheetOptions {
+        id_column: Some("Thing Name".to_owned()),
+        username_column: Some("#3".to_owned()),
+        password_column: Some("credentials".to_owned()),
+        ..with_labels()
+    };
+    assert_eq!(rows(&Sheet::read(text, &options)), ["m1 bus hunter device_id=77"]);
+    assert!(read("m1,hunter2\nm2,hunter3").columns.is_empty(), "a device is shown as the header");
+}
+
+#[test]
+fn an_id_that_a_spreadsheet_reformatted_is_an_error() {
+    for cell in ["\"356,938,035,643,809\"", "356938035643809.00", "8949020000123450000"] {
+        assert!(errors(&read(&format!("client id,site\n{cell},oslo"))).concat().starts_with("row 2: "), "{cell}");
+    }
+}
+
+#[test]
+fn a_column_of_random_codes_is_no_label_by_default() {
+    let sheet = read(
+        "client id,Code,IMEI,Installed\na,483920,356938,2026-01-03\nb,719204,861234,2026-02-04\nc,Xk29ab,990000,2025-11-30",
+    );
+    assert_eq!(kinds(&sheet), ["client_id", "unknown", "label", "label"]);
+    assert!(sheet.columns[1].secret && sheet.columns[1].examples.is_empty());
 }
 
 #[test]
@@ -95,8 +142,8 @@ fn unknown_columns_wait_for_a_choice_and_secrets_need_their_own() {
     };
 
     let undecided = choose(&[], &[], None);
-    assert_eq!(kinds(&undecided), ["unknown", "client_id", "unknown", "enabled", "unknown", "unknown"]);
-    assert!(errors(&undecided)[0].contains("must be true or false") && undecided.columns[4].examples.is_empty());
+    assert_eq!(kinds(&undecided), ["unknown", "client_id", "unknown", "unknown", "unknown", "unknown"]);
+    assert!(undecided.columns[4].examples.is_empty());
 
     let labelled = choose(&["status"], &["#1"], Some(UnknownColumns::Label));
     assert_eq!(Vec::from_iter(labelled.unknown_columns().map(|column| column.number)), [5]);
@@ -108,7 +155,7 @@ fn unknown_columns_wait_for_a_choice_and_secrets_need_their_own() {
 
 #[test]
 fn a_header_that_suggests_a_secret_is_no_label_by_default() {
-    let headers = "PrivateKey,SharedAccessKey,NwkSKey (hex),DevicePwd,SimPIN,PUK2,Connection String,Kennwort,\
+    let headers = "PrivateKey,SharedAccessKey,NwkSKey (hex),DevicePwd,SimPIN,PUK2,OTP,Activation code,Connection String,Kennwort,\
                    Mot de passe,Contraseña,Wachtwoord,Senha,密码";
     for header in headers.split(',') {
         let sheet = read(&format!("client id,{header},Shipping\na,hunter,air"));
@@ -121,7 +168,7 @@ fn a_header_that_suggests_a_secret_is_no_label_by_default() {
 fn an_ignored_column_that_may_hold_the_passwords_is_a_warning() {
     for unknown in [None, Some(UnknownColumns::Label), Some(UnknownColumns::Skip)] {
         let sheet = Sheet::read(b"client id,Password (MQTT)\na,hunter", &SheetOptions { unknown, ..with_labels() });
-        assert!(sheet.warnings.concat().contains("rename it to \"Password\""));
+        assert!(sheet.warnings.concat().contains("--password-column"));
     }
 
     for text in ["client id,password,WiFi password\na,hunter,x", "client id,SIM PIN\na,1234"] {
@@ -139,24 +186,11 @@ fn a_password_cannot_be_a_label() {
 
 #[test]
 fn the_label_of_the_fleet_alone_replaces_no_stored_labels() {
-    let options = SheetOptions { fleet: Some("meters".to_owned()), ..with_labels() };
+    let options = SheetOptions { fleet: Some("meters".to_owned()), replace_labels: true, ..with_labels() };
     let sheet = Sheet::read(b"client id,site,fleet\na,oslo,\nb,,\nc,,pumps", &options);
     assert_eq!(rows(&sheet), ["a - - site=oslo fleet=meters", "b - - fleet=meters"]);
     assert_eq!(Vec::from_iter(sheet.rows.iter().map(|row| row.identity.merge_properties)), [None, Some(true)]);
     assert!(errors(&sheet)[0].starts_with("row 4: the row is in the fleet \"pumps\""));
-}
-
-#[test]
-fn a_merge_takes_a_device_out_of_its_fleet_only_for_another_fleet() {
-    let stored = [rollcall_api_model::UserProperty { name: FLEET_LABEL.to_owned(), value: "meters".to_owned() }];
-    for (fleet, expected) in [(None, 0), (Some("meters"), 0), (Some("pumps"), 1)] {
-        let options = SheetOptions { fleet: fleet.map(str::to_owned), merge: true, ..with_labels() };
-        let sheet = Sheet::read(b"client id,site\na,oslo", &options);
-
-        let mut departures = FleetDepartures::default();
-        departures.observe(&sheet.rows[0].identity, &stored);
-        assert_eq!(departures.warnings().len(), expected, "{fleet:?}");
-    }
 }
 
 #[test]
@@ -182,7 +216,13 @@ fn a_password_that_a_spreadsheet_destroyed_is_an_error() {
 
 #[test]
 fn a_file_that_is_no_sheet_has_one_error() {
-    for (bytes, cause) in [(&b"PK\x03\x04"[..], "as CSV"), (b"a,b\n1,2", "no header"), (b"client id\n\xfc", "UTF-8")] {
+    let dump = vec![b','; LINE_BYTES_MAX + 1];
+    for (bytes, cause) in [
+        (&b"PK\x03\x04"[..], "workbook"),
+        (b"a,b\n1,2", "no header"),
+        (b"client id\n\xfc", "UTF-8"),
+        (&dump, "256 KiB"),
+    ] {
         assert!(errors(&Sheet::read(bytes, &with_labels())).concat().contains(cause), "{cause}");
     }
 }
@@ -209,6 +249,12 @@ fn two_stray_quotes_hide_no_rows() {
         let error = errors(&read(&format!("client id,password,site,remarks\n{body}"))).concat();
         assert!(error.starts_with("row 2: ") && error.contains("stray quote") && !error.contains("hunter"), "{body}");
     }
+}
+
+#[test]
+fn stray_quotes_hide_no_rows_of_two_columns() {
+    let error = errors(&read("Client ID,Site\nm1,\"oslo\nm2,bergen\nm3,bodo\"\nm4,alta\n")).concat();
+    assert!(error.starts_with("row 2: ") && error.contains("stray quote"), "{error}");
 }
 
 #[test]

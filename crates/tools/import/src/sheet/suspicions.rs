@@ -8,6 +8,8 @@ use rollcall_text_files::is_spreadsheet_damage;
 
 /// A spreadsheet keeps this many digits of a number, and replaces the others with zeros.
 const SPREADSHEET_DIGITS: usize = 15;
+/// This many zeros in all, and no other digit at their places, are no coincidence.
+const CERTAIN_ZEROS_MIN: usize = 3;
 const ADVICE: &str = "format the column as text and enter the values again";
 const SHORT_ROW: &str = "the row has fewer cells than the header, so its values may be in the wrong columns; add the \
                          missing cells, even if they are empty";
@@ -16,6 +18,7 @@ const SHORT_ROW: &str = "the row has fewer cells than the header, so its values 
 struct LongNumbers {
     /// The rows whose number ends in zeros, as if it had been rounded.
     rounded: Vec<usize>,
+    zeros: usize,
     /// One exact number shows that the column was text, and that the others end in zeros by coincidence.
     has_exact: bool,
 }
@@ -48,6 +51,7 @@ impl RoundedNumbers {
             if cell.len() > SPREADSHEET_DIGITS && cell.bytes().all(|byte| byte.is_ascii_digit()) {
                 if cell.bytes().skip(SPREADSHEET_DIGITS).all(|byte| byte == b'0') {
                     numbers.rounded.push(row);
+                    numbers.zeros += cell.len() - SPREADSHEET_DIGITS;
                 } else {
                     numbers.has_exact = true;
                 }
@@ -55,13 +59,17 @@ impl RoundedNumbers {
         }
     }
 
-    pub(super) fn warnings(mut self, columns: &[Column]) -> Vec<String> {
+    /// Returns the warnings. A value that a device needs to log in is an error instead.
+    pub(super) fn report(mut self, columns: &[Column], errors: &mut RowProblems) -> Vec<String> {
         for (column, numbers) in columns.iter().zip(self.of_column).filter(|(_, numbers)| !numbers.has_exact) {
             let message = format!(
                 "{:?} has only zeros after {SPREADSHEET_DIGITS} digits, so a spreadsheet may have rounded it; {ADVICE}",
                 column.name
             );
-            numbers.rounded.into_iter().for_each(|row| self.damaged.add(row, message.as_str()));
+
+            let is_error = column.kind != Kind::Label && numbers.zeros >= CERTAIN_ZEROS_MIN;
+            let problems = if is_error { &mut *errors } else { &mut self.damaged };
+            numbers.rounded.into_iter().for_each(|row| problems.add(row, message.as_str()));
         }
 
         self.damaged.to_warnings()

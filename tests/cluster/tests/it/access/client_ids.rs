@@ -80,7 +80,7 @@ fn http_accepts_the_same_client_ids_as_connect_on_every_node() {
 }
 
 #[test]
-fn labels_need_no_keys_and_keys_come_with_a_warning() {
+fn labels_need_no_keys_and_keys_that_lock_out_need_consent() {
     let cluster = Cluster::start(one_node("[auth]\nauthenticators = ['device_secret', 'users']\n".to_owned()));
     let _online = occupy_client_ids(&cluster);
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -96,17 +96,22 @@ fn labels_need_no_keys_and_keys_come_with_a_warning() {
     };
 
     let connects = |id| log_in(&cluster, 0, &user_connect(Version::V5, id)).is_ok();
-    assert!(run(&["set", "online"]).contains("warning: 1 client id is now reserved"));
-    assert!(import("client_id\nkeyed", &["--dry-run"]).contains("--keyless"));
-    assert!(import("client_id\nkeyed", &[]).contains("warning: 1 client id is now reserved"));
-    assert!(!import("client_id,property.site\nkeyed,a\nplain,b", &["--keyless"]).contains("warning"));
+    let (code, text) = outcome(cli(&cluster, (0, ADMIN), &["devices", "set", "online"]).output());
+    assert!(code == Some(1) && text.contains("locks out 1 device (\"online\")") && text.contains("--yes"), "{text}");
+    assert!(run(&["set", "online", "--yes"]).contains("warning: this locks out 1 device"));
+
+    assert!(!import("client_id\nkeyed", &["--generate-keys"]).contains("warning"));
+    assert!(!import("client_id,property.site\nkeyed,a\nplain,b", &[]).contains("warning"));
     assert_eq!(["keyed", "plain"].map(connects), [false, true]);
 
     let models = "client_id,property.model\nplain,x";
-    assert!(import(models, &["--keyless", "--dry-run"]).contains(r#"such as "site" of "plain""#));
     assert!(!import(models, &["--keyless", "--merge"]).contains("warning"));
     assert!(run(&["show", "plain"]).contains("site=b, model=x"));
-    assert!(import(models, &["--keyless"]).contains("1 identity loses properties"));
+    assert!(import(models, &["--replace-labels", "--dry-run"]).contains(r#"stored labels of 1 device ("plain")"#));
+    assert!(
+        run(&["set", "plain", "--property", "model=y", "--property", "floor=2"]).contains("site=b, model=y, floor=2")
+    );
+    assert!(run(&["set", "plain", "--remove-property", "site"]).contains("  model=y, floor=2"));
 
     let exported = run(&["export", "-"]);
     run(&["remove", "plain"]);
@@ -114,7 +119,7 @@ fn labels_need_no_keys_and_keys_come_with_a_warning() {
     let plain = json_of(&api(&cluster, 0, "GET", "device-keys/plain", &Value::Null));
     assert_eq!((&plain["keyless"], &plain["primary_key"]), (&json!(true), &Value::Null));
     run(&["remove-keys", "keyed"]);
-    run(&["rotate", "plain", "primary"]);
+    run(&["rotate", "plain", "primary", "--yes"]);
     assert_eq!(["keyed", "plain"].map(connects), [true, false]);
 }
 

@@ -90,19 +90,19 @@ fn only_the_user_that_an_identity_names_connects_under_its_client_id() {
     // No way to name the user takes the session unasked.
     let (code, text) = import(&[]);
     assert!(
-        code == Some(1) && text.contains("has a persistent session") && text.contains("--replace-sessions"),
+        code == Some(1) && text.contains("a persistent session with its queue") && text.contains("--yes"),
         "{text}"
     );
 
     let identity = json!({"client_id": "charger-1", "username": "charger-1", "keyless": true});
     for (method, path) in [("PUT", "device-identities/charger-1"), ("POST", "device-identities")] {
         let response = call(&cluster, (0, ADMIN), method, path, &identity);
-        assert!(response.status == 409 && response.text().contains("foreign_session"), "{}", response.text());
+        assert!(response.status == 409 && response.text().contains("consent_required"), "{}", response.text());
     }
     assert_eq!(call(&cluster, (0, ADMIN), "GET", "device-identities/charger-2", &json!(null)).status, 404);
     cluster.assert_online(&[0], "charger-1", true);
 
-    let (code, text) = import(&["--replace-sessions"]);
+    let (code, text) = import(&["--yes"]);
     assert_eq!(code, Some(0), "{text}");
     assert_closed(&mut early, ADMINISTRATIVE_ACTION, super::SOON);
 

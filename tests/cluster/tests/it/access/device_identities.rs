@@ -127,7 +127,7 @@ fn disabling_or_deleting_disconnects_the_device(cluster: &Cluster) {
 fn an_identity_reserves_its_client_id(cluster: &Cluster) {
     let other_user = user_connect(Version::V5, "tram").persistent(false);
     let (mut earlier, _) = arrive(cluster, 2, &other_user);
-    put(cluster, "device-identities/tram?replace_sessions=true", &json!({"primary_key": KEY}));
+    put(cluster, "device-identities/tram?confirm=all", &json!({"primary_key": KEY}));
 
     let (mut tram, _) = arrive(cluster, 2, &device("tram", KEY));
     assert_closed(&mut earlier, SESSION_TAKEN_OVER, WITHIN);
@@ -158,8 +158,12 @@ fn a_rotation_closes_only_a_connection_of_the_replaced_key(cluster: &Cluster) {
     let (mut moved, _) = arrive(cluster, 2, &device("coach", OTHER_KEY));
 
     run(cluster, &["devices", "rotate", "coach", "primary"]);
-    let rotated: Value =
-        serde_json::from_str(&run(cluster, &["devices", "rotate", "bus", "primary", "--json"])).unwrap();
+    let (code, text) = outcome(cli(cluster, (0, ADMIN), &["devices", "rotate", "bus", "primary"]).output());
+    assert!(code == Some(1) && text.contains("locks out 1 device"), "{text}");
+    stolen.ping().unwrap();
+
+    run(cluster, &["devices", "rotate", "bus", "primary", "--yes"]);
+    let rotated = parsed(&api(cluster, 0, "GET", "device-keys/bus", &Value::Null));
     assert_closed(&mut stolen, NOT_AUTHORIZED, WITHIN);
     assert_rejected(cluster, &device("bus", KEY), "matches neither key");
 

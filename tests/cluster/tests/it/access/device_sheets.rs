@@ -1,7 +1,7 @@
 //! One sheet becomes users, identities and a fleet.
 
 use crate::common::{call, cli, outcome, parsed};
-use crate::inboxes::devices::WITHIN;
+use crate::inboxes::devices::{WITHIN, persistent, subscribed};
 use crate::rules::{api, assert_error};
 use rollcall_test_cluster::config::{ADMIN, OPERATOR};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
@@ -37,7 +37,8 @@ fn login(client_id: &str, user: &str, password: &str) -> Connect {
 
 fn wait_for_counts(cluster: &Cluster, fleet: &str, online: usize, never_connected: usize) {
     deadline::until("the counts of the fleet", WITHIN, || {
-        let counts = parsed(&api(cluster, 1, "GET", &format!("fleets/{fleet}/counts"), &Value::Null));
+        let counts =
+            parsed(&api(cluster, cluster.nodes.len() / 2, "GET", &format!("fleets/{fleet}/counts"), &Value::Null));
         let is_expected = counts["online"] == online && counts["never_connected"] == never_connected;
         if is_expected { Ok(()) } else { Err(counts.to_string()) }
     });
@@ -88,7 +89,11 @@ fn a_sheet_becomes_users_identities_and_a_fleet_and_can_be_repeated() {
     assert_imports(&cluster, &shared("first"), &[], "users: 0 created, 0 updated, 2101 unchanged");
     bus.ping().unwrap();
 
-    assert_imports(&cluster, &shared("second"), &[], "users: 0 created, 1 updated, 2100 unchanged");
+    let (code, output) = import(&cluster, "Client ID;User name;Password;Site;Remarks\r\nbus-1;buses;outdated", &[]);
+    assert!(code == Some(1) && output.contains("replaces the password of 1 user (\"buses\")"), "{output}");
+    bus.ping().unwrap();
+
+    assert_imports(&cluster, &shared("second"), &["--yes"], "users: 0 created, 1 updated, 2100 unchanged");
     assert!(Connection::connect(cluster.nodes[0].addresses.mqtt, &login("bus-1", "buses", "first")).is_err());
     cluster.connect_as(0, &login("bus-1", "buses", "second")).ping().unwrap();
     meter.ping().unwrap();
@@ -119,4 +124,61 @@ fn a_sheet_becomes_users_identities_and_a_fleet_and_can_be_repeated() {
     run(&cluster, &["restore", &backup]);
     cluster.wait_ready();
     assert!(run(&cluster, &["devices", "export", "-"]) == exported, "the identities differ after the restore");
+}
+
+#[test]
+fn a_confirmed_plan_limits_its_change() {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
+    let authorization = http::basic(ADMIN.0, ADMIN.1);
+    let post = |path: &str, body: &str| {
+        let target = format!("/api/v1/{path}");
+        http::post(cluster.nodes[0].addresses.admin, &target, &[("Authorization", &authorization)], body.as_bytes())
+            .unwrap()
+    };
+    let at_site = |site: &str| json!({"keyless": true, "properties": [{"name": "site", "value": site}]});
+    let put = |path: &str, body: &Value| assert!(api(&cluster, 0, "PUT", path, body).status < 300, "{path}");
+
+    put("fleets/oslo", &json!({"properties": {"site": "oslo"}}));
+    put("device-identities/a", &at_site("oslo"));
+    put("device-identities/b", &at_site("rome"));
+
+    let moves = "Client ID,property.site\na,bergen\nb,bergen";
+    assert_error(&post("device-sheets", moves), 409, "consent_required");
+    let shown = parsed(&post("device-sheets/check", moves))["plan"]["confirm"].clone();
+    assert_eq!(shown, "fleet_left:1,devices_updated:2");
+
+    put("device-identities/b", &at_site("oslo"));
+    assert_error(&post("device-sheets?confirm=fleet_left:1,devices_updated:2", moves), 409, "removes 2 devices");
+    wait_for_counts(&cluster, "oslo", 0, 2);
+
+    assert_eq!(post("device-sheets?confirm=fleet_left:2,devices_updated:2", moves).status, 200);
+    wait_for_counts(&cluster, "oslo", 0, 0);
+
+    // Two people edit the version that both have read.
+    let read = api(&cluster, 0, "GET", "device-identities/a", &Value::Null);
+    let headers = [("Authorization", authorization.as_str()), ("If-Match", read.header("etag").unwrap())];
+    let edit = |site| {
+        let body = at_site(site).to_string();
+        let target = "/api/v1/device-identities/a";
+        http::send_json(cluster.nodes[0].addresses.admin, "PUT", target, &headers, &body).unwrap().status
+    };
+    assert_eq!(["first", "second"].map(edit), [200, 412]);
+}
+
+#[test]
+fn a_removal_after_a_dry_run_spares_the_sessions_that_went_offline_since() {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
+    let remove = |body: Value| parsed(&api(&cluster, 0, "POST", "session-removals", &body));
+    let leave = |client_id: &str, offline: u64| {
+        subscribed(&cluster, 0, &persistent(Version::V311, client_id), "t", 1).disconnect().unwrap();
+        deadline::until("the session is offline", WITHIN, || {
+            let plan = remove(json!({"client_id": "till-*", "dry_run": true}));
+            if plan["sessions"] == offline { Ok(plan) } else { Err(plan.to_string()) }
+        })
+    };
+
+    let shown = leave("till-1", 1);
+    leave("till-2", 2);
+
+    assert_eq!(remove(json!({"client_id": "till-*", "as_of": shown["as_of"]}))["examples"], json!(["till-1"]));
 }

@@ -88,7 +88,7 @@ fn every_route_closes_connections_for_another_password_and_none_for_the_same() {
         },
         &|password| {
             let sheet = file("sheet.csv", format!("Client ID,User name,Password\ndevice,meter,{password}\n"));
-            run(&cluster, &["devices", "import", &sheet]);
+            run(&cluster, &["devices", "import", &sheet, "--yes"]);
         },
     ];
 

@@ -171,7 +171,8 @@ pub(super) fn invalid_settings_are_rejected_and_secrets_are_not_returned(cluster
     assert_error(&api(cluster, 0, "PUT", "sinks/moved", &basic), 422, "unless the body removes them");
 
     let moved = json!({"type": "mqtt", "url": "mqtt://127.0.0.1:1", "enabled": false});
-    assert_eq!(json_of(&api(cluster, 0, "PUT", "sinks/moved", &moved))["warnings"][0]["code"], "secrets_not_kept");
+    assert_error(&api(cluster, 0, "PUT", "sinks/moved", &moved), 422, "give token again");
+    put(cluster, "sinks/moved", &json!({"type": "mqtt", "url": moved["url"], "token": null, "enabled": false}));
 
     put(cluster, "sources/pinned", &json!({"type": "mqtt", "url": moved["url"], "filters": ["a"], "enabled": false}));
     assert!(get(cluster, 0, "sources/pinned")["client_id"].as_str().unwrap().ends_with("-pinned-source"));

@@ -3,10 +3,8 @@
 use super::request::INVALID_SHEET;
 use crate::{
     call::Call,
-    resources::{
-        operations::{ResourceError, ResourceOperations},
-        problems::DetailedProblem,
-    },
+    detailed_problem::DetailedProblem,
+    resources::operations::{ResourceError, ResourceOperations},
 };
 use rollcall_cluster::{ClusterRefusal, Condition, ResourceKey};
 use rollcall_fleets::{FLEETS_MAX, Selector};

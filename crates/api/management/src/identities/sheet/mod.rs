@@ -9,7 +9,12 @@ mod request;
 mod users;
 
 use super::bulk::Import;
-use crate::{call::Call, manifests::context::catch_up, resources::problems::DetailedProblem};
+use crate::{
+    call::Call,
+    consent::{Consent, ConsentParameter},
+    detailed_problem::DetailedProblem,
+    manifests::context::catch_up,
+};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use request::{INVALID_SHEET, SheetRequest};
@@ -53,29 +58,56 @@ pub(crate) async fn check(call: &Call<'_>, request: &mut Request) -> Result<Resp
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let given = SheetRequest::read(call, request).await?;
     catch_up_before_check(call).await?;
-    Ok(json(StatusCode::OK, &check::run(call, &given, 0).await?))
+
+    let mut report = check::run(call, &given, given.from).await?;
+    if report.errors.is_empty() {
+        compare_passwords(call, &given, &mut report).await?;
+    }
+
+    Ok(json(StatusCode::OK, &report))
+}
+
+/// Adds the passwords that the next rows would replace to the plan.
+async fn compare_passwords(call: &Call<'_>, given: &SheetRequest, report: &mut api::SheetCheck) -> Result<(), Problem> {
+    if report.existing_users == 0 {
+        return Ok(());
+    }
+
+    let rows = given.sheet.rows.get(given.from..).unwrap_or_default();
+    let (covered, replaced) = users::find_replaced(call, rows, Instant::now() + STEP_TIME).await?;
+
+    report.plan.extend(api::DryRun::of(Vec::from_iter(replaced)));
+    report.next = (covered < rows.len()).then_some((given.from + covered) as u64);
+    Ok(())
 }
 
 /// Imports the next devices of a sheet with their users. Repeat it with `from` set to `next`, until that is null.
 #[utoipa::path(
     post,
     path = "/api/v1/device-sheets",
-    params(
-        request::SheetParameters,
-        ("from" = Option<u64>, Query, description = "the `next` value from the previous step"),
-    ),
+    params(request::SheetParameters, ConsentParameter),
     request_body(content = api::SheetFile, content_type = "text/csv"),
     responses((status = 200, description = "success", body = api::SheetImported)),
 )]
 pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
-    let mut identities = Import::new(call, request);
     let given = SheetRequest::read(call, request).await?;
+    let mut identities = Import::new(call, request)?;
     let rows = &given.sheet.rows;
 
     catch_up_before_check(call).await?;
-    let report = check::run(call, &given, given.from).await?;
+    let mut report = check::run(call, &given, given.from).await?;
     ensure_importable(&given, &report)?;
+
+    // Each batch is compared with the plan again. This rejects a sheet before its first rows are stored.
+    if identities.consent == Consent::Absent {
+        compare_passwords(call, &given, &mut report).await?;
+    }
+    identities
+        .consent
+        .clone()
+        .spend(&report.plan.findings)
+        .map_err(|it| it.followed_by("this request changed nothing"))?;
 
     let summary = format!("a sheet of {} devices, from device {}", rows.len(), given.from + 1);
     let fleet = given.options.fleet.as_deref();
@@ -91,6 +123,7 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     while next < rows.len() && (next == given.from || Instant::now() < deadline) {
         let offered = &rows[next..rows.len().min(next + BATCH_ROWS_MAX)];
         let batch = users::prepare(call, offered, use_fast_hash, deadline).await?;
+        identities.consent.spend(batch.finding().as_slice())?;
         next += batch.rows;
 
         // The identities come first, so that a disabled device is never able to log in.
@@ -100,13 +133,14 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
         batch.commit(call, &mut user_totals).await?;
     }
 
+    let confirm = identities.consent.remaining();
     let mut identities = identities.into_totals();
     if given.from == 0 {
         identities.warnings.extend(report.warnings);
     }
 
     let next = (next < rows.len()).then_some(next as u64);
-    Ok(json(StatusCode::OK, &api::SheetImported { next, identities, users: user_totals }))
+    Ok(json(StatusCode::OK, &api::SheetImported { next, confirm, identities, users: user_totals }))
 }
 
 /// The usual error says that a change may have been applied.

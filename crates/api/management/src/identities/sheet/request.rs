@@ -10,9 +10,22 @@ use rollcall_http_gateway::{
 use rollcall_import::sheet::{Sheet, SheetOptions, UnknownColumns};
 use utoipa::IntoParams;
 
-const PARAMETERS: &[&str] =
-    &["labels", "skip", "unknown", "fleet", "keyless", "merge", "recreate_users", "replace_sessions", "from"];
-const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are labels, skip, unknown, fleet, keyless, merge, recreate_users, replace_sessions and from";
+const PARAMETERS: &[&str] = &[
+    "id_column",
+    "username_column",
+    "password_column",
+    "enabled_column",
+    "labels",
+    "skip",
+    "unknown",
+    "fleet",
+    "keyless",
+    "merge",
+    "recreate_users",
+    "confirm",
+    "from",
+];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are id_column, username_column, password_column, enabled_column, labels, skip, unknown, fleet, keyless, merge, recreate_users, confirm and from";
 
 pub(super) const INVALID_SHEET: Problem = Problem::invalid("invalid_sheet", "the sheet is invalid");
 
@@ -21,6 +34,14 @@ pub(super) const INVALID_SHEET: Problem = Problem::invalid("invalid_sheet", "the
 #[into_params(parameter_in = Query)]
 #[allow(dead_code, reason = "only its description is used")]
 pub(super) struct SheetParameters {
+    /// the name of the column with the client ids
+    id_column: Option<String>,
+    /// the column with the user names, by name or as `#NUMBER`
+    username_column: Option<String>,
+    /// the column with the passwords, in the same form
+    password_column: Option<String>,
+    /// the column that says whether a device may connect, in the same form
+    enabled_column: Option<String>,
     /// the columns to keep as labels, separated by commas; each is a name or `#NUMBER`
     labels: Option<String>,
     /// the columns to skip, in the same form
@@ -30,14 +51,14 @@ pub(super) struct SheetParameters {
     unknown: Option<String>,
     /// gives all rows the label `fleet` with this value, and creates a fleet that selects it
     fleet: Option<String>,
-    /// generates no keys for the rows without credentials
+    /// `false` generates keys for new devices if the sheet has no credentials
     keyless: Option<bool>,
-    /// keeps the stored labels that a row omits
+    /// `false` removes the stored labels that a row omits
     merge: Option<bool>,
     /// creates users again that were deleted
     recreate_users: Option<bool>,
-    /// confirms that other users lose their persistent sessions with these client ids
-    replace_sessions: Option<bool>,
+    /// the `next` value from the previous step
+    from: Option<u64>,
 }
 
 pub(super) struct SheetRequest {
@@ -80,13 +101,20 @@ fn options(parameters: &Parameters<'_>) -> Result<SheetOptions, Problem> {
         Some(_) => return Err(INVALID_SHEET.with_detail("unknown must be label or skip")),
     };
 
+    let text = |name| parameters.get(name).map(str::to_owned);
+    let is_off = |name, error| parameters.flag(name, error).map(|is_on| !is_on && parameters.get(name).is_some());
+
     Ok(SheetOptions {
+        id_column: text("id_column"),
+        username_column: text("username_column"),
+        password_column: text("password_column"),
+        enabled_column: text("enabled_column"),
         labels: list("labels"),
         skip: list("skip"),
         unknown,
-        fleet: parameters.get("fleet").map(str::to_owned),
-        keyless: parameters.flag("keyless", "keyless must be true or false")?,
-        merge: parameters.flag("merge", "merge must be true or false")?,
+        fleet: text("fleet"),
+        generate_keys: is_off("keyless", "keyless must be true or false")?,
+        replace_labels: is_off("merge", "merge must be true or false")?,
         rows_max: Some(SHEET_DEVICES_MAX),
     })
 }

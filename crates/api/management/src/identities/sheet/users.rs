@@ -1,9 +1,9 @@
 //! Creates the users of a sheet. A user whose password is the stored one keeps its hash and its verifier.
 
 use super::request::offload;
-use crate::{access::user_changes::hash_password, call::Call};
+use crate::{access::user_changes::hash_password, call::Call, check::quoted};
 use futures_util::future::try_join_all;
-use rollcall_api_model::Imported;
+use rollcall_api_model::{ChangeFinding, Imported};
 use rollcall_cluster::{
     Condition, ManagedChange, PasswordHash, User, UserCredentials, UserImport, foreign_hash, mark_foreign_hash,
 };
@@ -51,6 +51,42 @@ pub(super) async fn prepare(
     Ok(batch)
 }
 
+/// Compares passwords until the deadline. Returns the number of rows that it has covered, and their finding.
+pub(super) async fn find_replaced(
+    call: &Call<'_>,
+    rows: &[Row],
+    deadline: Instant,
+) -> Result<(usize, Option<ChangeFinding>), Problem> {
+    let mut covered = 0;
+    let mut replaced = Vec::new();
+    for chunk in rows.chunks(HASHES_IN_FLIGHT_MAX) {
+        let checks = chunk.iter().filter_map(Row::login).map(|(username, password)| async move {
+            let Some(user) = call.read_state(|state| state.user(username).cloned())? else { return Ok(None) };
+            has_password(call, user, password.to_owned()).await.map(|is_same| (!is_same).then_some(username))
+        });
+        replaced.extend(try_join_all(checks).await?.into_iter().flatten());
+        covered += chunk.len();
+
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+
+    Ok((covered, replacement(&replaced)))
+}
+
+/// An outdated row has the same effect as a new password, and other devices may share the user.
+fn replacement(usernames: &[&str]) -> Option<ChangeFinding> {
+    let count = usernames.len();
+    let users = if count == 1 { "user" } else { "users" };
+    let message = format!(
+        "this replaces the password of {count} {users} ({}), which locks out every device that has the stored one",
+        quoted(usernames)
+    );
+
+    (count > 0).then(|| ChangeFinding::warning("password_replaced", "users", "", message).harming(count as u64))
+}
+
 async fn plan(call: &Call<'_>, username: &str, password: &str, use_fast_hash: bool) -> Result<Plan, Problem> {
     let stored = call.read_state(|state| state.user(username).cloned())?;
     let is_new = stored.is_none();
@@ -83,6 +119,15 @@ async fn has_password(call: &Call<'_>, user: User, password: String) -> Result<b
 }
 
 impl UserBatch {
+    pub(super) fn finding(&self) -> Option<ChangeFinding> {
+        let updated = self.plans.iter().filter_map(|plan| match plan {
+            Plan::Update(user) => Some(user.username.as_str()),
+            Plan::Create(_) | Plan::Keep => None,
+        });
+
+        replacement(&updated.collect::<Vec<_>>())
+    }
+
     pub(super) async fn commit(self, call: &Call<'_>, totals: &mut Imported) -> Result<(), Problem> {
         let mut users = Vec::new();
         for plan in self.plans {

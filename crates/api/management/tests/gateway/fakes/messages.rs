@@ -56,6 +56,10 @@ impl ClientControl for Fake {
         client_ids
     }
 
+    async fn keys_in_use(&self, _: Vec<ClientId>) -> Vec<(ClientId, usize)> {
+        Vec::new()
+    }
+
     async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError> {
         self.0.note(Call::Kick(client_id.as_str().to_owned(), and_session));
         self.let_go().await;

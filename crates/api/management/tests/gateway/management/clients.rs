@@ -298,8 +298,7 @@ fn a_bulk_removal_of_sessions_has_a_dry_run_continues_at_its_cursor_and_reports_
     assert_eq!(parsed(&remove(json!({"offline_for_s": 60, "dry_run": true})).body)["sessions"], 3);
     assert!(kicks(&running).is_empty());
 
-    let expected =
-        json!({"sessions": 1, "queued_messages": 3, "queued_bytes": 40, "skipped": 1, "examples": ["z"], "next": null});
+    let expected = json!({"sessions": 1, "queued_messages": 3, "queued_bytes": 40, "skipped": 1, "examples": ["z"], "next": null, "as_of": 1_000_000});
     assert_eq!(parsed(&remove(json!({"username": "ada", "after": "0/a"})).body), expected);
 
     *running.world.controlled.lock().unwrap() = Err(ControlError::Unavailable { may_have_happened: true });

@@ -171,8 +171,10 @@ fn a_stored_secret_is_kept_only_for_its_destination() {
         let before = stored(&running, kind);
         let response = put(&mut connection, &path, &merged(shown, &edit)).to_string();
         let after = stored(&running, kind);
-        assert_eq!(after != before && after.to_string().contains("hunter2"), is_kept, "{edit}");
+        assert!(after.to_string().contains("hunter2") && (after != before) == is_kept, "{edit}: {response}");
         assert_eq!(response.contains("secrets are not kept"), !is_kept, "{edit}: {response}");
+
+        assert_eq!(connection.ask("DELETE", &format!("/api/v1/{path}?discard_records=true"), GOOD).status(), 204);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Implements `rollcall devices decommission`, which removes a device after a preview.
 
 use super::DeviceArguments;
-use crate::management::{Api, findings::print_dry_run, received::Received, session_removal::confirm};
+use crate::management::{Api, consent, findings::print_dry_run, received::Received};
 use clap::Args;
 use rollcall_api_model::{ChangeFinding, DRY_RUN_PREFIX, Decommissioned, DryRun};
 use rollcall_client::http::encode_segment;
@@ -45,11 +45,12 @@ pub(super) fn run(DecommissionArguments { device, dry_run, yes }: &DecommissionA
     output::print_stderr(text);
     let has_removals = preview.findings.iter().any(|finding| !finding.is_warning());
     if has_removals && !yes {
-        confirm("this device", "decommission it permanently?")?;
+        consent::ask("decommission it permanently?", "removed")?;
     }
 
     // Without removals in the preview, a request could remove a device that appeared since, unconfirmed.
     let result: Received<Decommissioned> = if has_removals {
+        let path = format!("{path}?{}", consent::parameter(&preview.confirm));
         parse(&api.delete(&path).map_err(|failure| interrupted(&failure))?)?
     } else {
         let body = Decommissioned { client_id: device.id.clone(), removed: false, findings: preview.findings };

@@ -33,11 +33,8 @@ struct Line {
 pub(super) struct Upload {
     /// JSON Lines. Each identity is on the same line as in the file, so that the node's errors name the right one.
     pub(super) body: Vec<u8>,
-    /// The number of lines for which a new identity would get random keys.
-    pub(super) generating: usize,
-    pub(super) has_properties: bool,
     lines: usize,
-    pub(super) line_of_client: BTreeMap<String, usize>,
+    line_of_client: BTreeMap<String, usize>,
 }
 
 impl Upload {
@@ -66,10 +63,6 @@ impl Upload {
         self.line_of_client.len()
     }
 
-    pub(super) fn lines(&self) -> impl Iterator<Item = &[u8]> {
-        self.body.split(|byte| *byte == b'\n')
-    }
-
     fn add(&mut self, number: usize, identity: &GivenIdentity) -> Result<(), String> {
         let client_id = identity.client_id.as_deref().unwrap_or_default();
         if let Some(first) = self.line_of_client.insert(client_id.to_owned(), number) {
@@ -78,10 +71,6 @@ impl Upload {
 
         self.body.extend(std::iter::repeat_n(b'\n', number.saturating_sub(self.lines.max(1))));
         self.lines = number;
-
-        let has_no_key = identity.primary_key.is_none() && identity.secondary_key.is_none();
-        self.generating += usize::from(has_no_key && identity.keyless != Some(true));
-        self.has_properties |= identity.properties.is_some();
 
         serde_json::to_writer(&mut self.body, identity).map_err(|error| error.to_string())
     }
@@ -99,10 +88,10 @@ impl Line {
             client_id: Some(client_id),
             enabled,
             username,
-            keyless: keyless.or((options.keyless && has_no_key).then_some(true)),
+            keyless: keyless.or((!options.generate_keys && has_no_key).then_some(true)),
             primary_key,
             secondary_key,
-            merge_properties: (options.merge && properties.is_some()).then_some(true),
+            merge_properties: (!options.replace_labels && properties.is_some()).then_some(true),
             properties,
             ..GivenIdentity::default()
         };
@@ -119,8 +108,11 @@ fn parse_json(number: usize, text: &str) -> Result<Line, String> {
     // The parser's own message may quote a key.
     serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
         let fields = "client_id and optionally enabled, username, keyless, primary_key, secondary_key and properties";
-        let hint =
-            if text.contains("\"merge_properties\"") { "to merge properties, use --merge" } else { PROPERTIES_HINT };
+        let hint = if text.contains("\"merge_properties\"") {
+            "properties are merged without merge_properties"
+        } else {
+            PROPERTIES_HINT
+        };
         format!("line {number}, column {}: each line must be one JSON object with {fields}; {hint}", error.column())
     })
 }
@@ -143,7 +135,8 @@ mod tests {
     }
 
     fn convert(text: &str) -> Result<String, Vec<String>> {
-        upload(text, &SheetOptions::default()).map(|upload| String::from_utf8_lossy(&upload.body).into_owned())
+        upload(text, &SheetOptions { generate_keys: true, replace_labels: true, ..SheetOptions::default() })
+            .map(|upload| String::from_utf8_lossy(&upload.body).into_owned())
     }
 
     #[test]
@@ -153,7 +146,7 @@ mod tests {
         );
         let body = format!("\n{first}\n\n{{\"client_id\":\"b\"}}");
         assert_eq!(
-            convert(&format!("DeviceId;PrimaryKey;Status;Property.Site;\r\na;{KEY};2;x;\r\n;;;\r\nb\r\n")),
+            convert(&format!("DeviceId;PrimaryKey;Enabled;Property.Site;\r\na;{KEY};2;x;\r\n;;;\r\nb\r\n")),
             Ok(body.clone())
         );
         assert_eq!(convert(&body.replace('\n', "\r\n")), Ok(body));
@@ -161,10 +154,10 @@ mod tests {
 
     #[test]
     fn keyless_applies_only_to_rows_without_keys() {
-        for (keyless, expected) in [(false, (1, 0)), (true, (0, 1))] {
-            let options = SheetOptions { keyless, ..SheetOptions::default() };
+        for (generate_keys, expected) in [(true, 0), (false, 1)] {
+            let options = SheetOptions { generate_keys, ..SheetOptions::default() };
             let upload = upload(&format!("client_id,secondary_key\na,{KEY}\nb,"), &options).unwrap();
-            assert_eq!((upload.generating, String::from_utf8_lossy(&upload.body).matches("keyless").count()), expected);
+            assert_eq!(String::from_utf8_lossy(&upload.body).matches("keyless").count(), expected);
         }
         assert!(convert(&format!(r#"{{"client_id":"a","keyless":true,"primary_key":"{KEY}"}}"#)).is_err());
     }

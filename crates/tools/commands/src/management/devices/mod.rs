@@ -2,16 +2,17 @@
 
 mod decommission;
 mod file;
-mod properties;
 mod sheet;
 mod show;
 pub(super) mod transfer;
 
-use super::{Api, Method, arguments::ManagementArguments, received::Received};
+use super::{Api, Method, arguments::ManagementArguments, consent, findings::print_warnings, received::Received};
 use crate::utc::utc;
 use clap::{Args, Subcommand, ValueEnum};
 use decommission::DecommissionArguments;
-use rollcall_api_model::{DeviceIdentities, DeviceIdentity, GivenIdentity, KeyName, UserProperty};
+use rollcall_api_model::{
+    CONFIRM_ALL, DRY_RUN_PREFIX, DeviceIdentities, DeviceIdentity, GivenIdentity, KeyName, UserProperty,
+};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
@@ -32,16 +33,16 @@ pub enum DevicesCommand {
     ///
     /// It also shows a device that has no identity. Exits with 1 if nothing is known about the client id.
     Show(DeviceArguments),
-    /// Create an identity with two random keys, or replace its properties. Prints the keys.
+    /// Create an identity with two random keys, or set some of its properties. Prints the keys.
     ///
-    /// An existing identity keeps its keys, unless `--keyless` is given. Without `--property`, it keeps its properties.
+    /// An existing identity keeps its other properties, and its keys unless `--keyless` is given.
     Set(SetArguments),
     /// Print the keys of an identity. The audit log records this.
     Keys(DeviceArguments),
-    /// Replace one key with a random one, and print both. A connection that logged in with the old key is closed.
+    /// Replace one key with a random one, and print both. It needs confirmation if the device may use the old key.
     Rotate(RotateArguments),
     /// Remove both keys and keep the properties. The device can then log in with other credentials.
-    RemoveKeys(DeviceArguments),
+    RemoveKeys(ChangeArguments),
     /// Let a disabled device connect again.
     Enable(DeviceArguments),
     /// Disconnect a device and reject its client id, with any credentials.
@@ -53,15 +54,14 @@ pub enum DevicesCommand {
     /// It raises no alert. A user stays if another device uses it, or if its role is not client. After an interruption,
     /// repeat the command.
     Decommission(DecommissionArguments),
-    /// Create or update devices and their users from a CSV sheet, or identities from JSON Lines.
+    /// Create or update devices and their users from a CSV, .xlsx or .ods sheet, or identities from JSON Lines.
     ///
     /// A sheet needs the column client_id, and may have username, password, primary_key, secondary_key, enabled and
     /// property.NAME, in any case and with or without spaces. Other columns are kept with `--label` or ignored with `--skip`.
-    /// An empty cell keeps the stored value, but without `--merge` a row with any property replaces all properties.
+    /// What the sheet does not mention stays.
     ///
     /// A password creates a user with the role client, or replaces its password. The user name defaults to the client id.
-    /// In a sheet without user names and passwords, a new identity gets random keys. The whole file is checked first, and
-    /// an interrupted import can be repeated.
+    /// The whole file is checked first, and an interrupted import can be repeated.
     Import(ImportArguments),
     /// Write all identities with their keys as JSON Lines. The audit log records this.
     Export(ExportArguments),
@@ -89,24 +89,33 @@ pub struct DeviceArguments {
 }
 
 #[derive(Args, Debug)]
-pub struct SetArguments {
+pub struct ChangeArguments {
     #[command(flatten)]
     device: DeviceArguments,
+    /// Confirm the change even if it locks the device out or removes it from a fleet.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct SetArguments {
+    #[command(flatten)]
+    change: ChangeArguments,
     /// A label for fleets. It is also added to the messages of a device with a token. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_property)]
     property: Vec<UserProperty>,
     /// Store no keys, to label a device that logs in with a password or a certificate.
     #[arg(long)]
     keyless: bool,
-    /// Confirm that another user loses its persistent session with this client id.
-    #[arg(long)]
-    replace_sessions: bool,
+    /// A property to remove. Can be repeated.
+    #[arg(long, value_name = "NAME")]
+    remove_property: Vec<String>,
 }
 
 #[derive(Args, Debug)]
 pub struct RotateArguments {
     #[command(flatten)]
-    device: DeviceArguments,
+    change: ChangeArguments,
     /// The key to replace.
     #[arg(value_name = "KEY")]
     key: Key,
@@ -131,25 +140,17 @@ pub fn run(command: &DevicesCommand) -> Result<(), Failure> {
         DevicesCommand::Keys(device) => {
             print(device, &Api::new(&device.api)?.read(&format!("device-keys/{}", encode_segment(&device.id)))?)
         }
-        DevicesCommand::Set(SetArguments { device, property, keyless, replace_sessions }) => {
-            let body = GivenIdentity {
-                properties: (!property.is_empty()).then(|| property.clone()),
-                keyless: keyless.then_some(true),
-                ..GivenIdentity::default()
-            };
-            let query = if *replace_sessions { sheet::REPLACE_SESSIONS } else { "" };
-            print(device, &send(device, query, &[], &body)?)
-        }
-        DevicesCommand::Rotate(RotateArguments { device, key }) => {
+        DevicesCommand::Set(arguments) => set(arguments),
+        DevicesCommand::Rotate(RotateArguments { change: ChangeArguments { device, yes }, key }) => {
             let field = match key {
                 Key::Primary => KeyName::PrimaryKey,
                 Key::Secondary => KeyName::SecondaryKey,
             };
             let body = GivenIdentity { regenerate: vec![field], ..GivenIdentity::default() };
-            print(device, &update(device, &body)?)
+            print(device, &update(device, &body, *yes)?)
         }
-        DevicesCommand::RemoveKeys(device) => {
-            print(device, &update(device, &GivenIdentity { keyless: Some(true), ..GivenIdentity::default() })?)
+        DevicesCommand::RemoveKeys(ChangeArguments { device, yes }) => {
+            print(device, &update(device, &GivenIdentity { keyless: Some(true), ..GivenIdentity::default() }, *yes)?)
         }
         DevicesCommand::Enable(device) => set_enabled(device, true),
         DevicesCommand::Disable(device) => set_enabled(device, false),
@@ -169,9 +170,29 @@ impl DeviceArguments {
     }
 }
 
+fn set(SetArguments { change, property, keyless, remove_property }: &SetArguments) -> Result<(), Failure> {
+    let ChangeArguments { device, yes } = change;
+    let mut body = GivenIdentity { keyless: keyless.then_some(true), ..GivenIdentity::default() };
+    if remove_property.is_empty() {
+        body.properties = (!property.is_empty()).then(|| property.clone());
+        body.merge_properties = Some(true);
+        return print(device, &send(device, &[], &body, *yes)?);
+    }
+
+    let (stored, etag): (DeviceIdentity, _) = Api::new(&device.api)?.read_with_etag(&device.path())?;
+    if let Some(name) = remove_property.iter().find(|name| stored.properties.iter().all(|one| one.name != **name)) {
+        return Err(Failure::new(format!("{} has no property {name:?}", printable(&device.id))));
+    }
+
+    let is_named = |name: &String| remove_property.contains(name) || property.iter().any(|one| one.name == *name);
+    let kept = stored.properties.into_iter().filter(|one| !is_named(&one.name));
+    body.properties = Some(kept.chain(property.iter().cloned()).collect());
+    print(device, &send(device, &[("If-Match", &etag)], &body, *yes)?)
+}
+
 /// Changes an identity that exists.
-fn update(device: &DeviceArguments, body: &GivenIdentity) -> Result<Received<DeviceIdentity>, Failure> {
-    send(device, "", &[("If-Match", "*")], body).map_err(|failure| match failure.messages() {
+fn update(device: &DeviceArguments, body: &GivenIdentity, yes: bool) -> Result<Received<DeviceIdentity>, Failure> {
+    send(device, &[("If-Match", "*")], body, yes).map_err(|failure| match failure.messages() {
         [why] if why.starts_with("412") => Failure::new(format!("412: {} has no identity", printable(&device.id))),
         _ => failure,
     })
@@ -179,17 +200,33 @@ fn update(device: &DeviceArguments, body: &GivenIdentity) -> Result<Received<Dev
 
 fn send(
     device: &DeviceArguments,
-    query: &str,
     headers: &[(&str, &str)],
     body: &GivenIdentity,
+    yes: bool,
 ) -> Result<Received<DeviceIdentity>, Failure> {
-    let path = format!("{}?{query}", device.path());
-    let response = Api::new(&device.api)?.send(Method::Put, &path, headers, &json!(body).to_string())?;
+    let api = Api::new(&device.api)?;
+    let put = |path: &str| api.send(Method::Put, path, headers, &json!(body).to_string());
+    let path = device.path();
+
+    let response = if yes { put(&format!("{path}?{}", consent::parameter(CONFIRM_ALL))) } else { put(&path) };
+
+    let response = match response {
+        Err(failure) if consent::can_ask() && failure.messages().iter().any(|why| why.starts_with("409")) => {
+            let tried =
+                api.quiet().send(Method::Put, &format!("{DRY_RUN_PREFIX}{path}"), headers, &json!(body).to_string());
+            let plan = consent::parse_plan(&tried?)?;
+
+            consent::approve(&plan, false)?;
+            put(&format!("{path}?{}", consent::parameter(&plan.confirm)))?
+        }
+        response => response?,
+    };
+
     serde_json::from_slice(&response).map_err(|_| Failure::new("the response is not a device identity"))
 }
 
 fn set_enabled(device: &DeviceArguments, enabled: bool) -> Result<(), Failure> {
-    let identity = update(device, &GivenIdentity { enabled: Some(enabled), ..GivenIdentity::default() })?.body;
+    let identity = update(device, &GivenIdentity { enabled: Some(enabled), ..GivenIdentity::default() }, false)?.body;
     let changed = json!({"client_id": device.id, "enabled": enabled});
     output::print_result(device.api.json, &changed, format_args!("{} is {}", printable(&device.id), state(&identity)))
 }
@@ -204,7 +241,7 @@ fn row(identity: &DeviceIdentity) -> Vec<String> {
 }
 
 fn print(device: &DeviceArguments, received: &Received<DeviceIdentity>) -> Result<(), Failure> {
-    transfer::print_warnings(&received.body.warnings);
+    print_warnings(&received.body.warnings);
     if device.api.json {
         return output::json(&received.json);
     }

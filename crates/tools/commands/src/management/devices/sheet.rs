@@ -1,7 +1,10 @@
 //! Reports what a sheet contains, and imports one with users or a fleet through a node.
 
-use super::transfer::print_warnings;
-use crate::management::{Api, import::progress_bar};
+use crate::management::{
+    Api, consent,
+    findings::{self, print_warnings},
+    import::progress_bar,
+};
 use rollcall_api_model::{Imported, SHEET_BYTES_MAX, SheetCheck, SheetColumn, SheetError, SheetImported};
 use rollcall_client::http::encode_segment;
 use rollcall_import::sheet::{SheetOptions, UnknownColumns, describe_error, password_column_advice};
@@ -12,7 +15,6 @@ use serde_json::json;
 use ureq::SendBody;
 
 const UNKNOWN: &str = "unknown";
-pub(super) const REPLACE_SESSIONS: &str = "replace_sessions=true";
 
 /// A sheet on its way to a node. No `Debug`, because it holds secrets.
 pub(super) struct NodeImport<'a> {
@@ -21,7 +23,7 @@ pub(super) struct NodeImport<'a> {
     pub(super) bytes: &'a [u8],
     pub(super) options: &'a SheetOptions,
     pub(super) recreate_users: bool,
-    pub(super) replace_sessions: bool,
+    pub(super) is_confirmed: bool,
     pub(super) as_json: bool,
 }
 
@@ -31,17 +33,30 @@ impl NodeImport<'_> {
             return Err(Failure::new(format!("{} is larger than 48 MiB; split it", self.file_name)));
         }
 
-        let check: SheetCheck = self.post("device-sheets/check", None)?;
+        let mut check: SheetCheck = self.post("device-sheets/check", 0, None)?;
         review(self.file_name, &check.columns, &check.errors, dry_run)?;
         print_warnings(&check.warnings);
+
+        while let Some(from) = check.next {
+            let step: SheetCheck = self.post("device-sheets/check", from, None)?;
+            review(self.file_name, &[], &step.errors, false)?;
+            check.plan.extend(step.plan);
+            check.next = step.next;
+        }
+
         if !dry_run {
+            consent::approve(&check.plan, self.is_confirmed)?;
             return self.import(&check);
         }
 
-        let SheetCheck { devices, existing_devices, users, existing_users, .. } = check;
+        let SheetCheck { devices, existing_devices, users, existing_users, plan, .. } = check;
+        findings::print(&plan.findings);
         output::print_result(
             self.as_json,
-            &json!({"valid": devices, "existing": existing_devices, "users": users, "existing_users": existing_users}),
+            &json!({
+                "valid": devices, "existing": existing_devices, "users": users, "existing_users": existing_users,
+                "findings": plan.findings,
+            }),
             format_args!(
                 "{devices} identities are valid, of which {existing_devices} exist; the sheet sets the passwords of \
                  {users} users, of which {existing_users} exist"
@@ -55,9 +70,10 @@ impl NodeImport<'_> {
         let mut users = Imported::default();
 
         let mut next = Some(0);
+        let mut confirm = Some(check.plan.confirm.clone());
         while let Some(from) = next {
             progress.set_position(from);
-            let step: SheetImported = self.post("device-sheets", Some(from)).map_err(|failure| {
+            let step: SheetImported = self.post("device-sheets", from, confirm.as_deref()).map_err(|failure| {
                 let advice =
                     format!("at least {from} of {} devices are imported; repeating the import is safe", check.devices);
                 Failure::from_messages([failure.messages(), &[advice]].concat())
@@ -66,6 +82,7 @@ impl NodeImport<'_> {
             add(&mut identities, step.identities);
             add(&mut users, step.users);
             next = step.next;
+            confirm = step.confirm;
         }
 
         progress.finish_and_clear();
@@ -86,10 +103,10 @@ impl NodeImport<'_> {
         output::print_result(self.as_json, &result, sentence)
     }
 
-    fn post<T: DeserializeOwned>(&self, path: &str, from: Option<u64>) -> Result<T, Failure> {
+    fn post<T: DeserializeOwned>(&self, path: &str, from: u64, confirm: Option<&str>) -> Result<T, Failure> {
         let mut query = query(self.options, self.recreate_users);
-        query.extend(self.replace_sessions.then(|| REPLACE_SESSIONS.to_owned()));
-        query.extend(from.map(|from| format!("from={from}")));
+        query.push(format!("from={from}"));
+        query.extend(confirm.map(consent::parameter));
 
         let mut body = self.bytes;
         let path = format!("{path}?{}", query.join("&"));
@@ -107,12 +124,23 @@ fn query(options: &SheetOptions, recreate_users: bool) -> Vec<String> {
     let mut query = vec![
         format!("labels={}", encode_segment(&options.labels.join(","))),
         format!("skip={}", encode_segment(&options.skip.join(","))),
-        format!("keyless={}", options.keyless),
-        format!("merge={}", options.merge),
+        format!("keyless={}", !options.generate_keys),
+        format!("merge={}", !options.replace_labels),
         format!("recreate_users={recreate_users}"),
     ];
     query.extend(unknown.map(|choice| format!("unknown={choice}")));
-    query.extend(options.fleet.as_deref().map(|fleet| format!("fleet={}", encode_segment(fleet))));
+
+    let texts = [
+        ("id_column", &options.id_column),
+        ("username_column", &options.username_column),
+        ("password_column", &options.password_column),
+        ("enabled_column", &options.enabled_column),
+        ("fleet", &options.fleet),
+    ];
+    for (name, text) in texts {
+        query.extend(text.as_deref().map(|text| format!("{name}={}", encode_segment(text))));
+    }
+
     query
 }
 
@@ -138,8 +166,9 @@ pub(super) fn review(
     errors: &[SheetError],
     dry_run: bool,
 ) -> Result<(), Failure> {
-    let advice = unknown_columns_advice(columns);
-    if (dry_run || advice.is_some()) && !columns.is_empty() {
+    let has_ids = columns.iter().any(|column| column.kind == "client_id");
+    let advice = unknown_columns_advice(columns).filter(|_| has_ids);
+    if (dry_run || advice.is_some() || !has_ids) && !columns.is_empty() {
         let rows: Vec<_> = columns.iter().map(column_row).collect();
         let table = output::table(&["column", "becomes", "examples"], &rows, &mut Vec::new(), true);
         output::print_stderr(table.trim_end());
@@ -216,6 +245,6 @@ mod tests {
     fn a_rejection_says_how_to_import_an_unknown_password_column() {
         let sheet = Sheet::read(b"Client ID,Password (MQTT)\na,hunter", &SheetOptions::default());
         let message = review("a.csv", &sheet.columns, &[], false).unwrap_err().messages().concat();
-        assert!(message.contains("rename it to \"Password\""), "{message}");
+        assert!(message.contains("--password-column"), "{message}");
     }
 }

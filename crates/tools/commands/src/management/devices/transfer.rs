@@ -2,17 +2,22 @@
 
 use super::{
     file::{Upload, is_json_lines},
-    properties::Omissions,
     sheet::{self, NodeImport},
 };
 use crate::{
     list_option,
-    management::{Api, arguments::ManagementArguments, received::Received},
+    management::{
+        Api,
+        arguments::ManagementArguments,
+        consent,
+        findings::{self, print_warnings},
+        received::Received,
+    },
     partial_file::PartialFile,
 };
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
-use rollcall_api_model::Imported;
+use rollcall_api_model::{DRY_RUN_PREFIX, Imported, SHEET_BYTES_MAX};
 use rollcall_import::sheet::{Sheet, SheetOptions, UnknownColumns};
 use rollcall_terminal::{failure::Failure, output};
 use rollcall_text_files::decode_text;
@@ -29,6 +34,8 @@ use ureq::SendBody;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// A file is checked in memory before it is uploaded.
 const FILE_BYTES_MAX: u64 = 2 << 30;
+/// A header is within this many bytes of the start.
+const HEADER_BYTES_MAX: usize = 64 << 10;
 /// The file name that means standard input or output.
 const STANDARD_STREAM: &str = "-";
 
@@ -40,6 +47,18 @@ pub struct ImportArguments {
     /// Give all rows the label `fleet=NAME`, and create a fleet that selects it.
     #[arg(long, value_name = "NAME")]
     fleet: Option<String>,
+    /// The name of the column with the client ids.
+    #[arg(long, value_name = "NAME")]
+    id_column: Option<String>,
+    /// The column with the user names, by name or as #NUMBER.
+    #[arg(long, value_name = "COLUMN")]
+    username_column: Option<String>,
+    /// The column with the passwords.
+    #[arg(long, value_name = "COLUMN")]
+    password_column: Option<String>,
+    /// The column that says whether a device may connect.
+    #[arg(long, value_name = "COLUMN")]
+    enabled_column: Option<String>,
     /// Columns to keep as labels, by name or as #NUMBER. "Site name" becomes the label `site_name`.
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',', value_parser = list_option::item)]
     label: Vec<String>,
@@ -52,16 +71,22 @@ pub struct ImportArguments {
     /// Create users again that were deleted.
     #[arg(long)]
     recreate_users: bool,
-    /// Confirm that other users lose their persistent sessions with these client ids.
-    #[arg(long)]
-    replace_sessions: bool,
-    /// Only check the file, show what each column becomes, and compare its properties with the stored ones.
+    /// Confirm the import even if it locks devices out or removes them from a fleet.
+    #[arg(long, short)]
+    yes: bool,
+    /// Only show what each column becomes, and what the import would do.
     #[arg(long)]
     dry_run: bool,
-    /// Generate no keys, to label devices that log in with a password or a certificate. Stored keys stay.
+    /// Give random keys to new devices, if the file has no credentials.
+    #[arg(long, overrides_with = "keyless")]
+    generate_keys: bool,
+    /// Generate no keys. This is the default.
     #[arg(long)]
     keyless: bool,
-    /// Keep the stored properties that a row omits.
+    /// Remove the stored properties that a row omits.
+    #[arg(long, overrides_with = "merge")]
+    replace_labels: bool,
+    /// Keep them. This is the default.
     #[arg(long)]
     merge: bool,
     #[command(flatten)]
@@ -77,6 +102,10 @@ enum Choice {
 impl ImportArguments {
     fn options(&self) -> SheetOptions {
         SheetOptions {
+            id_column: self.id_column.clone(),
+            username_column: self.username_column.clone(),
+            password_column: self.password_column.clone(),
+            enabled_column: self.enabled_column.clone(),
             labels: self.label.clone(),
             skip: self.skip.clone(),
             unknown: self.unknown_columns.map(|choice| match choice {
@@ -84,8 +113,8 @@ impl ImportArguments {
                 Choice::Skip => UnknownColumns::Skip,
             }),
             fleet: self.fleet.clone(),
-            keyless: self.keyless,
-            merge: self.merge,
+            generate_keys: self.generate_keys && !self.keyless,
+            replace_labels: self.replace_labels && !self.merge,
             rows_max: None,
         }
     }
@@ -103,51 +132,38 @@ pub struct ExportArguments {
     api: ManagementArguments,
 }
 
-pub(super) fn print_warnings(warnings: &[String]) {
-    for warning in warnings {
-        output::print_stderr(format_args!("warning: {}", output::printable(warning)));
-    }
-}
-
 fn streaming_api(arguments: &ManagementArguments) -> Result<Api, Failure> {
     Api::streaming(arguments, IDLE_TIMEOUT)
 }
 
-pub(in crate::management) fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
+pub(in crate::management) fn read_file(path: &Path, options: &SheetOptions) -> Result<Vec<u8>, Failure> {
     let name = path.display();
-    let mut bytes = Vec::new();
-    let mut read = |file: &mut dyn Read| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
-    let size = match path == Path::new(STANDARD_STREAM) {
-        true => read(&mut io::stdin()),
-        false => File::open(path).and_then(|mut file| read(&mut file)),
+    let failed = |error| Failure::io(format_args!("cannot read {name}"), &error);
+    let too_large = || Failure::new(format!("{name} is larger than 2 GiB; split it"));
+
+    let file: Box<dyn Read> = match path == Path::new(STANDARD_STREAM) {
+        true => Box::new(io::stdin()),
+        false if path.metadata().map_err(failed)?.len() > FILE_BYTES_MAX => return Err(too_large()),
+        false => Box::new(File::open(path).map_err(failed)?),
     };
 
-    if size.map_err(|error| Failure::io(format_args!("cannot read {name}"), &error))? as u64 > FILE_BYTES_MAX {
-        return Err(Failure::new(format!("{name} is larger than 2 GiB; split it")));
+    let mut bytes = Vec::new();
+    let mut file = file.take(SHEET_BYTES_MAX as u64 + 1);
+    if file.read_to_end(&mut bytes).map_err(failed)? <= SHEET_BYTES_MAX {
+        return Ok(bytes);
     }
 
-    Ok(bytes)
-}
-
-/// Only a merge depends on the stored identities. A dry run must also work without a cluster.
-fn check_properties(upload: &Upload, api: Result<Api, Failure>, merge: bool) -> Result<(), Failure> {
-    match api.and_then(|api| Omissions::read(upload, &api)) {
-        Ok(omissions) => {
-            print_warnings(&omissions.departures.warnings());
-            if merge {
-                return omissions.check_merge();
-            }
-
-            print_warnings(omissions.warning().as_slice());
-        }
-        Err(failure) if merge => return Err(failure),
-        Err(failure) => {
-            let cause = failure.messages().join("; ");
-            print_warnings(&[format!("cannot check whether the file removes stored properties: {cause}")]);
-        }
+    let start = String::from_utf8_lossy(&bytes[..HEADER_BYTES_MAX]);
+    let start = start.trim_start_matches('\u{feff}');
+    if !start.contains(['\n', '\r']) || !(is_json_lines(start) || options.find_table(start).is_some()) {
+        return Err(Failure::new(format!(
+            "{name} is larger than 48 MiB, which only JSON Lines and a CSV file in UTF-8 with a column of client ids may be"
+        )));
     }
 
-    Ok(())
+    file.set_limit(FILE_BYTES_MAX - SHEET_BYTES_MAX as u64);
+    file.read_to_end(&mut bytes).map_err(failed)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX { Err(too_large()) } else { Ok(bytes) }
 }
 
 /// A node's own error says how far the import got, but a broken connection cannot.
@@ -162,13 +178,17 @@ fn with_advice(failure: Failure, sent_bytes: u64) -> Failure {
 }
 
 pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
-    let bytes = read_file(&arguments.file)?;
-    let file_name = &arguments.file.display().to_string();
     let options = &arguments.options();
+    let bytes = read_file(&arguments.file, options)?;
+    let file_name = &arguments.file.display().to_string();
 
     if let Some(text) = decode_text(&bytes).ok().filter(|text| is_json_lines(text)) {
-        if options.fleet.is_some() || !options.labels.is_empty() || !options.skip.is_empty() {
-            return Err(Failure::new(format!("{file_name} is JSON Lines, but --fleet, --label and --skip need CSV")));
+        let columns = [&options.id_column, &options.username_column, &options.password_column, &options.enabled_column];
+        let names_columns = columns.into_iter().flatten().chain(&options.labels).chain(&options.skip).next().is_some();
+        if options.fleet.is_some() || names_columns {
+            return Err(Failure::new(format!(
+                "{file_name} is JSON Lines, but --fleet and the choice of columns need a sheet"
+            )));
         }
 
         let upload = Upload::from_json_lines(&text, options).map_err(|errors| sheet::rejection(file_name, errors))?;
@@ -184,7 +204,7 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
             bytes: &bytes,
             options,
             recreate_users: arguments.recreate_users,
-            replace_sessions: arguments.replace_sessions,
+            is_confirmed: arguments.yes,
             as_json: arguments.api.json,
         };
         return import.run(arguments.dry_run);
@@ -198,35 +218,27 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
 /// Streams identities alone, which has no limit on their number.
 fn import_identities(arguments: &ImportArguments, upload: &Upload) -> Result<(), Failure> {
     let as_json = arguments.api.json;
+    let api = streaming_api(&arguments.api)?.quiet();
+    let bytes = upload.body.len() as u64;
+
+    let mut body = &upload.body[..];
+    let tried = api.post_file(&format!("{DRY_RUN_PREFIX}device-identities"), bytes, SendBody::from_reader(&mut body));
+    let plan = consent::parse_plan(&tried?)?;
     if arguments.dry_run {
-        if upload.has_properties {
-            check_properties(upload, Api::new(&arguments.api), arguments.merge)?;
-        }
+        findings::print(&plan.findings);
 
         let count = upload.count();
-        if upload.generating > 0 {
-            print_warnings(&[format!(
-                "{} of {count} identities would get random keys if they are new. With the authenticator device_secret, \
-                 keys reserve the client id; to only label devices, use --keyless",
-                upload.generating
-            )]);
-        }
-
-        return output::print_result(as_json, &json!({ "valid": count }), format_args!("{count} identities are valid"));
+        let result = json!({"valid": count, "findings": plan.findings});
+        return output::print_result(as_json, &result, format_args!("{count} identities are valid"));
     }
 
-    let api = streaming_api(&arguments.api)?;
-    if upload.has_properties {
-        check_properties(upload, Ok(api.clone()), arguments.merge)?;
-    }
-
-    let bytes = upload.body.len() as u64;
+    consent::approve(&plan, arguments.yes)?;
 
     // The bar is hidden unless standard error is a terminal.
     let progress = ProgressBar::new(bytes);
     let mut body = progress.wrap_read(&upload.body[..]);
-    let query = if arguments.replace_sessions { sheet::REPLACE_SESSIONS } else { "" };
-    let response = api.post_file(&format!("device-identities?{query}"), bytes, SendBody::from_reader(&mut body));
+    let path = format!("device-identities?{}", consent::parameter(&plan.confirm));
+    let response = api.post_file(&path, bytes, SendBody::from_reader(&mut body));
     let response = response.map_err(|failure| with_advice(failure, progress.position()));
     progress.finish_and_clear();
 

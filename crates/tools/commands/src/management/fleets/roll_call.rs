@@ -34,9 +34,12 @@ pub struct RollCallArguments {
     /// The name of the fleet.
     #[arg(value_name = "FLEET", value_parser = NonEmptyStringValueParser::new())]
     fleet: Option<String>,
-    /// Call the client ids of this CSV file instead of a fleet. Only the ids are sent.
+    /// Call the client ids of this CSV, .xlsx or .ods file instead of a fleet. Only the ids are sent.
     #[arg(long, value_name = "FILE")]
     sheet: Option<PathBuf>,
+    /// The name of the sheet's column with the client ids.
+    #[arg(long, value_name = "NAME", requires = "sheet")]
+    id_column: Option<String>,
     /// Count the devices for each value of this label, worst first, instead of listing them.
     #[arg(long, value_name = "LABEL", value_parser = NonEmptyStringValueParser::new())]
     by: Option<String>,
@@ -126,14 +129,14 @@ fn request(arguments: &RollCallArguments) -> Result<Vec<u8>, Failure> {
         return Api::with_timeout(&arguments.api, TIMEOUT)?.get(&format!("{fleet}/roll-call?{query}"));
     };
 
-    let body = json!(GivenRollCall { client_ids: client_ids(sheet)? }).to_string();
+    let body = json!(GivenRollCall { client_ids: client_ids(sheet, arguments.id_column.clone())? }).to_string();
     Api::with_timeout(&arguments.api, TIMEOUT)?.send(Method::Post, &format!("roll-call?{query}"), &[], &body)
 }
 
 /// A mistake in another cell, such as a password, must not prevent the roll call.
-fn client_ids(path: &Path) -> Result<Vec<String>, Failure> {
-    let options = SheetOptions { unknown: Some(UnknownColumns::Skip), ..SheetOptions::default() };
-    let sheet = Sheet::read(&read_file(path)?, &options);
+fn client_ids(path: &Path, id_column: Option<String>) -> Result<Vec<String>, Failure> {
+    let options = SheetOptions { id_column, unknown: Some(UnknownColumns::Skip), ..SheetOptions::default() };
+    let sheet = Sheet::read(&read_file(path, &options)?, &options);
 
     let name = path.display();
     let mut mistakes: Vec<String> =

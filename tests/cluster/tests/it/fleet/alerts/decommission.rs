@@ -113,7 +113,7 @@ fn decommissioning_removes_only_what_a_device_owns_and_raises_no_alert() {
 }
 
 #[test]
-fn a_user_named_like_its_device_is_protected_by_an_online_client_but_not_by_an_offline_one() {
+fn a_user_named_like_its_device_is_protected_by_another_client_even_if_that_is_offline() {
     let cluster = three_nodes();
     let _recorder = watch_devices(&cluster);
     add_user(&cluster, "d-1", "client");
@@ -130,8 +130,8 @@ fn a_user_named_like_its_device_is_protected_by_an_online_client_but_not_by_an_o
     await_count(&cluster, "all", "offline", 1);
 
     let text = run(&cluster, "devices decommission d-1 --yes", 0);
-    assert!(text.contains("used it earlier (\"d-wrong\")") && text.contains("d-1 is decommissioned"), "{text}");
-    run(&cluster, "users show d-1", 1);
+    assert!(text.contains("other devices use it (\"d-wrong\")") && text.contains("only partly"), "{text}");
+    run(&cluster, "users show d-1", 0);
 }
 
 #[test]

@@ -160,8 +160,8 @@ fn secrets_are_not_returned_and_do_not_follow_a_new_address(
         assert!(!get(cluster, 0, route).to_string().contains(SECRET), "{route}");
     }
 
-    let moved = api(cluster, 0, "PUT", &path, &at_closed_port(&disabled, connector)).text();
-    assert!(moved.contains("secrets_not_kept"), "{moved}");
+    let moved = api(cluster, 0, "PUT", &path, &at_closed_port(&disabled, connector));
+    assert!(moved.status == 422 && moved.text().contains("stored secrets are not kept"), "{}", moved.text());
 
     remove(cluster, &path);
 }

@@ -1,0 +1,47 @@
+//! Shows the plan of a change, and gets the user's consent to it.
+
+use super::findings;
+use rollcall_api_model::DryRun;
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{failure::Failure, output};
+use std::io::{self, IsTerminal as _};
+
+pub(super) fn can_ask() -> bool {
+    io::stdin().is_terminal()
+}
+
+/// Asks on a terminal, and fails anywhere else. `verb` is what did not happen then, such as `removed`.
+pub(super) fn ask(question: &str, verb: &str) -> Result<(), Failure> {
+    if !can_ask() {
+        return Err(Failure::new(format!("nothing was {verb}; add --yes to confirm")));
+    }
+
+    output::print_stderr(format_args!("{question} [y/N]"));
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(|error| Failure::io("cannot read the answer", &error))?;
+
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::new(format!("nothing was {verb}"))),
+    }
+}
+
+pub(super) fn parse_plan(response: &[u8]) -> Result<DryRun, Failure> {
+    serde_json::from_slice(response).map_err(|_| Failure::new("the response is not the result of a dry run"))
+}
+
+/// Prints the plan's warnings, and asks if it does harm.
+pub(super) fn approve(plan: &DryRun, is_confirmed: bool) -> Result<(), Failure> {
+    findings::print(&Vec::from_iter(plan.findings.iter().filter(|finding| finding.is_warning()).cloned()));
+
+    if is_confirmed || !plan.findings.iter().any(|finding| finding.needs_consent) {
+        return Ok(());
+    }
+
+    ask("continue?", "changed")
+}
+
+/// Returns the query parameter that limits a change to a plan.
+pub(super) fn parameter(confirm: &str) -> String {
+    format!("confirm={}", encode_segment(confirm))
+}
