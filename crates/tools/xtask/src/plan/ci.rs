@@ -9,7 +9,7 @@ use crate::step::{Step, StepTimeout};
 
 /// CI skips these slow tests, and runs the same faults in the simulation, on a smaller cluster or with fewer seeds.
 /// `verify` and the campaign run them.
-const LONG_TESTS: [&str; 34] = [
+const LONG_TESTS: [&str; 60] = [
     "upgrade::policies::",
     "fleet_mutants::",
     "seeds::no_seed_breaks_a_promise",
@@ -49,6 +49,36 @@ const LONG_TESTS: [&str; 34] = [
     "fleet::alerts::outages::",
     // A shorter scenario changes the number of replicas on three nodes.
     "five_nodes_go_to_five_replicas",
+    "nodes_are_replaced_as_soon_as_the_one_before",
+    "two_nodes_join_and_receive_replicas",
+    "four_nodes_serve_all_partitions",
+    "two_survivors_of_five_restore",
+    "a_drain_warns_if_the_other_nodes_lack",
+    // The connectors' own tests use these servers, and the suite runs for PostgreSQL, MQTT and HTTP.
+    "integration::conformance::kafka",
+    "integration::conformance::rocketmq",
+    "a_damaged_table_equals_the_status_query",
+    // One seed of the model runs, and the simulation fills queues.
+    "model::drop_oldest_drops_only",
+    "model::reject_drops_nothing",
+    "a_backend_gets_a_large_backlog",
+    // These take the whole machine. The simulation and the chaos run have the same faults.
+    "connects_go_on_when_a_node_dies",
+    "surviving_nodes_publish_one_disconnect",
+    "a_kicked_or_taken_over_client_is_not_reported",
+    "acknowledged_messages_outlive_a_power_loss",
+    "a_retained_will_never_replaces_the_message",
+    "three_hundred_clients_of_a_dead_node",
+    "two_disconnected_nodes_relay_through",
+    "a_short_disk_stall_disconnects_no_client",
+    // Each takes about a minute, and shorter tests cover its parts.
+    "a_node_with_a_damaged_log_never_leads",
+    "daily_work_needs_only_the_command_line",
+    "a_stream_resumes_on_another_node_without_gaps",
+    "a_shared_group_receives_each_event_once",
+    "sessions_with_an_inbox_follow_their_clients",
+    "the_examples_follow_presence_through_kills",
+    "see_no_loss_or_duplicate_in_a_rolling_restart",
 ];
 
 /// The scenario modules that `cargo xtask test` runs. They need neither root nor other programs, and none runs alone.
