@@ -114,6 +114,9 @@ fn a_leader_survives_a_brief_loss_of_incoming_packets() {
     let mut world = World::new(&Setting::three(10));
     world.claimed(1, "kept");
 
+    // A new partition commits maintenance entries, and a leader whose entry waits for a second hands over.
+    world.run(2000);
+
     let leader = world.elected(0, &[]);
     for other in world.others(leader) {
         world.cut_one_way(other, leader, Cut::Drops);
