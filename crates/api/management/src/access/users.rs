@@ -66,7 +66,12 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String
     // A stale copy would reset an omitted role, or miss a user that was just created through another node.
     call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
 
-    let present = call.read_state(|state| state.user(&username).map(|user| user.role))?;
+    // The checks below would mislead a caller that has read another version.
+    let (present, tag) = call.read_state(|state| state.user(&username).map(|user| (user.role, user.tag())))?.unzip();
+    if tag.is_some() && !only_if.is_met_by(tag) {
+        return Err(Problem::PRECONDITION_FAILED);
+    }
+
     let status = if present.is_some() { StatusCode::OK } else { StatusCode::CREATED };
     match (given.password, given.role.map(Role::from), present) {
         (Some(password), role, present) => {
