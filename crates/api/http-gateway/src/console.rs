@@ -145,6 +145,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "views/fleets/rule_form.js" SCRIPT,
     "views/fleets/rules.js" SCRIPT,
     "views/fleets/sheet_tables.js" SCRIPT,
+    "views/fleets/sheet_upload.js" SCRIPT,
     "views/integration/blocking_records.js" SCRIPT,
     "views/integration/connection_test.js" SCRIPT,
     "views/integration/connectors.js" SCRIPT,

@@ -1,6 +1,6 @@
 // Imports a sheet of devices. The node reads the file, so the preview shows exactly what an import does.
 
-import { open, query, reload } from "../../api/http.js";
+import { query, reload } from "../../api/http.js";
 import { ONCE, useLoad } from "../../api/polling.js";
 import { can } from "../../api/session.js";
 import { href } from "../../router.js";
@@ -11,13 +11,12 @@ import { number, plural } from "../../ui/format.js";
 import { Button, Card, ErrorNotice, facts, Meter, Notice, Page } from "../../ui/parts.js";
 import { html, useEffect, useRef, useState } from "../../ui/preact.js";
 import { Columns, Errors } from "./sheet_tables.js";
+import { checkAll, importAll } from "./sheet_upload.js";
 
 const FILE_BYTES_MAX = 48 * 1024 * 1024;
-/** Each request uploads the whole file. */
-const REQUEST_TIMEOUT_MS = 180_000;
 
-/** @typedef {{ name: string, blob: Blob, chosenAt: number }} Sheet */
-/** @typedef {{ identities: Api.Imported, users: Api.Imported, fleet: string, warnings: Set<string> }} Totals */
+/** @typedef {import("./sheet_upload.js").Sheet} Sheet */
+/** @typedef {import("./sheet_upload.js").Totals} Totals */
 /** @typedef {import("./sheet_tables.js").Choices} Choices */
 
 /** @type {Field[]} */
@@ -81,72 +80,6 @@ function parameters(values, choices, columns = []) {
     merge: String(!values.replace_labels),
     recreate_users: String(Boolean(values.recreate_users)),
   };
-}
-
-/**
- * @param {string} path
- * @param {Sheet} sheet
- * @param {AbortSignal} signal
- */
-async function upload(path, sheet, signal) {
-  const bounded = AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]);
-  return (await open(path, { method: "POST", body: sheet.blob, signal: bounded })).json();
-}
-
-/**
- * Comparing many passwords takes several requests.
- * @param {Sheet} sheet
- * @param {Params} params
- * @param {AbortSignal} signal
- */
-async function checkAll(sheet, params, signal) {
-  /** @type {Api.SheetCheck} */
-  const check = await upload(`device-sheets/check${query(params)}`, sheet, signal);
-
-  while (typeof check.next === "number") {
-    /** @type {Api.SheetCheck} */
-    const step = await upload(`device-sheets/check${query({ ...params, from: check.next })}`, sheet, signal);
-    check.errors.push(...step.errors);
-    check.plan.findings.push(...step.plan.findings);
-    check.plan.confirm += `,${step.plan.confirm}`;
-    check.next = step.next;
-  }
-
-  return check;
-}
-
-/**
- * @param {Sheet} sheet
- * @param {Params} params
- * @param {AbortSignal} signal
- * @param {(imported: number) => void} onProgress
- * @returns {Promise<Totals>}
- */
-async function importAll(sheet, params, signal, onProgress) {
-  /** @type {() => Api.Imported} */
-  const none = () => ({ created: 0, updated: 0, unchanged: 0 });
-  /** @type {Totals} */
-  const totals = { identities: none(), users: none(), fleet: String(params.fleet ?? ""), warnings: new Set() };
-
-  /** @type {number | null | undefined} */
-  let from = 0;
-  let confirm = params.confirm;
-  while (typeof from === "number") {
-    onProgress(from);
-    /** @type {Api.SheetImported} */
-    const step = await upload(`device-sheets${query({ ...params, from, confirm })}`, sheet, signal);
-
-    for (const part of /** @type {const} */ (["identities", "users"])) {
-      totals[part].created += step[part].created;
-      totals[part].updated += step[part].updated;
-      totals[part].unchanged += step[part].unchanged;
-      for (const warning of step[part].warnings ?? []) totals.warnings.add(warning);
-    }
-    from = step.next;
-    confirm = step.confirm;
-  }
-
-  return totals;
 }
 
 /** @param {Api.SheetCheck} check */
