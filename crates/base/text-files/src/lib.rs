@@ -17,6 +17,6 @@ pub use lines::lines;
 pub use list::{ParsedLine, parse_line, parse_list, split_list, trim_item};
 pub use pem::{Pem, PemError, encode_pem};
 pub use secret::{SecretFile, parse_secret, read_secret_file, secret_warning};
-pub use spreadsheet::{is_spreadsheet_damage, spreadsheet_artifact};
+pub use spreadsheet::{is_date, is_spreadsheet_damage, spreadsheet_artifact};
 pub use table::{Table, TableRow, column_key};
 pub use text::{TextDecodeError, decode_text};

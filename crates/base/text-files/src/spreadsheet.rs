@@ -19,7 +19,7 @@ pub fn spreadsheet_artifact(cell: &str) -> Option<&'static str> {
         Some("looks like a date; if a spreadsheet converted it, format the column as text and enter it again")
     } else if FORMULA_ERRORS.contains(&cell) || cell.starts_with("=\"") {
         Some("looks like a spreadsheet formula or its error; replace it with the value")
-    } else if TOTAL_LABELS.contains(&column_key(cell).as_str()) {
+    } else if is_total(cell) {
         Some("looks like the label of a row of totals; remove the row")
     } else {
         None
@@ -37,6 +37,11 @@ pub fn is_spreadsheet_damage(cell: &str) -> bool {
 pub(crate) fn is_scientific_notation(cell: &str) -> bool {
     let parts = cell.split_once("E+").or_else(|| cell.split_once("e+"));
     parts.is_some_and(|(mantissa, exponent)| mantissa.splitn(2, ['.', ',']).all(is_number) && is_number(exponent))
+}
+
+fn is_total(cell: &str) -> bool {
+    let label = cell.rsplit_once([':', ' ']).filter(|(_, count)| is_number(count)).map_or(cell, |(label, _)| label);
+    TOTAL_LABELS.contains(&column_key(label).as_str())
 }
 
 fn is_number(text: &str) -> bool {
@@ -61,7 +66,10 @@ fn has_digit_groups(text: &str) -> bool {
         let [first, middle @ .., last] = &groups[..] else { return false };
 
         let middle_digits = if separator == ',' { 2..=3 } else { 3..=3 };
+
+        // `101.205` is more often a building and a room.
         groups.iter().all(|group| is_number(group))
+            && (separator != '.' || !middle.is_empty())
             && (first.len() <= 3 && !first.starts_with('0'))
             && middle.iter().all(|group| middle_digits.contains(&group.len()))
             && last.len() == 3
@@ -69,8 +77,9 @@ fn has_digit_groups(text: &str) -> bool {
 }
 
 /// Returns true for `2026-03-01`, also with a time.
-fn is_date(cell: &str) -> bool {
-    let date = cell.split([' ', 'T']).next().unwrap_or_default();
+#[must_use]
+pub fn is_date(cell: &str) -> bool {
+    let date = cell.split_once([' ', 'T']).filter(|(_, time)| time.contains(':')).map_or(cell, |(date, _)| date);
     let parts: Vec<&str> = date.split('-').collect();
     let [year, month, day] = parts[..] else { return false };
 
@@ -84,14 +93,24 @@ mod tests {
 
     #[test]
     fn rounded_numbers_formulas_and_totals_are_recognized_and_similar_ids_are_not() {
-        for cell in ["8.61234E+14", "8,61234e+14", "1E+15", "#N/A", "=\"007\"", "Total", "Grand total:"] {
+        for cell in ["8.61234E+14", "8,61234e+14", "1E+15", "#N/A", "=\"007\"", "Total: 2", "Grand total:"] {
             assert!(spreadsheet_artifact(cell).is_some(), "{cell}");
         }
         for cell in ["356,938,035", "356938.00", "42,0", "1.234.567,00", "356 938 035", "35,69,38,035", "2026-03-01"] {
             assert!(spreadsheet_artifact(cell).is_some(), "{cell}");
         }
-        for cell in ["861234000000001", "12E45", "E+1", "total-1", "1.2", "", "192.168.100.200", "1.2.0", "0042-17-03"]
-        {
+        for cell in [
+            "861234000000001",
+            "12E45",
+            "E+1",
+            "total-1",
+            "1.2",
+            "",
+            "192.168.100.200",
+            "1.2.0",
+            "101.205",
+            "2024-05-12T001",
+        ] {
             assert_eq!(spreadsheet_artifact(cell), None, "{cell}");
         }
     }

@@ -96,6 +96,7 @@ impl Rules {
         for known in self.all.iter_mut().filter(|known| known.ended.is_none()) {
             let Some(edited) = rules.iter().find(|rule| rule.differs_only_in_threshold(&known.rule)) else { continue };
             known.rule = Arc::new(edited.clone());
+            known.breached_since.take_if(|_| known.fleet_alert.is_none());
             known.not_before = self.resumed_at.map_or(known.not_before, |at| at.plus_ms(grace_ms(edited)));
 
             if matches!(edited.condition, AlertCondition::Offline { .. } | AlertCondition::Silent { .. }) {

@@ -72,7 +72,7 @@ pub(super) async fn of_deletions(live: &Live, changes: &ChangeSet) -> Vec<Change
     let mut checks = Vec::new();
     for key in &changes.resource_keys {
         let Some(body) = body_of(&changes.resources.before, key) else { continue };
-        // Any edit of an alert rule deletes it and creates a new one.
+        // Any edit of an alert rule can clear its alerts.
         let is_replaced = |after: Value| key.kind == AlertRuleKind::PATH && after != body;
         if body_of(&changes.resources.after, key).is_none_or(is_replaced) {
             checks.push(of_deletion(live, changes, key, body));
@@ -81,6 +81,14 @@ pub(super) async fn of_deletions(live: &Live, changes: &ChangeSet) -> Vec<Change
 
     let found: Vec<_> = stream::iter(checks).buffered(QUERIES_IN_FLIGHT_MAX).collect().await;
     found.into_iter().flatten().collect()
+}
+
+fn without_thresholds(mut rule: Value) -> Value {
+    for field in ["for_s", "disconnects", "window_s", "below_percent"] {
+        rule.as_object_mut().map(|fields| fields.remove(field));
+    }
+
+    rule
 }
 
 async fn of_deletion(live: &Live, changes: &ChangeSet, key: &ResourceKey, body: Value) -> Option<ChangeFinding> {
@@ -105,6 +113,8 @@ async fn of_deletion(live: &Live, changes: &ChangeSet, key: &ResourceKey, body: 
             let Versions { before, after } = &changes.resources;
             let fate = if has_webhook(before, &key.name) && !has_webhook(after, &key.name) {
                 "are cleared, but its webhook is not notified"
+            } else if body_of(after, key).is_some_and(|edited| without_thresholds(edited) == without_thresholds(body)) {
+                "stay open if they still hold"
             } else if after.get(key).is_some() {
                 "are cleared, and raised again if they still apply"
             } else {

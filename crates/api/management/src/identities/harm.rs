@@ -105,8 +105,8 @@ fn finding(effect: &Effect, count: u64, examples: &[ClientId]) -> ChangeFinding 
         Effect::Reserved => warning(
             "client_id_reserved",
             format!(
-                "this locks out {devices}, because keys reserve a client id for device tokens, and the last login had \
-                 none; to only label a device, use a keyless identity (--keyless)"
+                "this locks out {devices}, because keys reserve a client id for tokens that they sign; \
+                 to only label a device, use a keyless identity (--keyless)"
             ),
         ),
         Effect::KeyReplaced => {

@@ -89,7 +89,10 @@ async fn of_batch(call: &Call<'_>, changes: &Changes, fleets: &[Fleet]) -> Resul
         let (client_id, change) = &changes[at];
         let login = facts.username.as_deref().map(|username| Login { username, key: keys.get(client_id).copied() });
         let lockout = login.and_then(|it| harm::lockout(rules, client_id, (facts.before.as_ref(), &facts.after), it));
-        if matches!(lockout, Some(Effect::NamesOtherUser | Effect::Reserved)) {
+
+        // A device with a token has its client id as its user name, and resumes that user's session.
+        let is_own_name = facts.username.as_deref() == Some(client_id.as_str());
+        if lockout == Some(Effect::NamesOtherUser) || (lockout == Some(Effect::Reserved) && !is_own_name) {
             displaced.push(at);
         }
 

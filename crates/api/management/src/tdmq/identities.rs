@@ -65,7 +65,9 @@ fn show(context: &Context<'_>, identity: &api::DeviceIdentity) -> Value {
 }
 
 pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    context.create(Method::PUT, &path(parameters)?, &body(parameters)?, ALREADY_EXISTS).await.map(|_| json!({}))
+    // Reserving the client id is the action's purpose.
+    let path = format!("{}?confirm=client_id_reserved:1", path(parameters)?);
+    context.create(Method::PUT, &path, &body(parameters)?, ALREADY_EXISTS).await.map(|_| json!({}))
 }
 
 pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> ActionResult {

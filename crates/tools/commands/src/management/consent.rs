@@ -1,7 +1,7 @@
 //! Shows the plan of a change, and gets the user's consent to it.
 
 use super::findings;
-use rollcall_api_model::DryRun;
+use rollcall_api_model::{CONFIRM_ALL, DryRun};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{failure::Failure, output};
 use std::io::{self, IsTerminal as _};
@@ -30,15 +30,20 @@ pub(super) fn parse_plan(response: &[u8]) -> Result<DryRun, Failure> {
     serde_json::from_slice(response).map_err(|_| Failure::new("the response is not the result of a dry run"))
 }
 
-/// Prints the plan's warnings, and asks if it does harm.
-pub(super) fn approve(plan: &DryRun, is_confirmed: bool) -> Result<(), Failure> {
+/// Prints the plan's warnings, and asks if it does harm. Returns the value of the parameter `confirm`.
+pub(super) fn approve(plan: &DryRun, is_confirmed: bool) -> Result<&str, Failure> {
     findings::print(&Vec::from_iter(plan.findings.iter().filter(|finding| finding.is_warning()).cloned()));
 
-    if is_confirmed || !plan.findings.iter().any(|finding| finding.needs_consent) {
-        return Ok(());
+    // `--yes` was given before there was a plan.
+    if is_confirmed {
+        return Ok(CONFIRM_ALL);
     }
 
-    ask("continue?", "changed")
+    if plan.findings.iter().any(|finding| finding.needs_consent) {
+        ask("continue?", "changed")?;
+    }
+
+    Ok(&plan.confirm)
 }
 
 /// Returns the query parameter that limits a change to a plan.

@@ -78,7 +78,7 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
         }
     }
 
-    let with_passwords = imported.iter().copied().find(|listener| !logs_in_by_certificate(&listener.settings));
+    let with_passwords = imported.iter().copied().find(|one| !one.settings.is_true("use_identity_as_username"));
     let has_mixed_logins = with_passwords.is_some() && tls.is_some_and(logs_in_by_certificate);
 
     let first = with_passwords.or(imported.first().copied()).or(config.listeners.first());
@@ -221,6 +221,18 @@ mod tests {
                 assert!(written.contains(expected), "{written}");
             }
         }
+    }
+
+    #[test]
+    fn certificates_from_a_proxy_and_from_tls_enable_no_passwords() {
+        let logins = "require_certificate true\nuse_identity_as_username true";
+        let config = format!(
+            "listener 1883\nenable_proxy_protocol 2\n{logins}\nlistener 8883\ncertfile a\nkeyfile b\ncafile c\n{logins}"
+        );
+        let input = Input { config: Some("m.conf".as_ref()), ..Input::default() };
+
+        let written = plan(&MemoryFiles(&[("m.conf", config.as_str())]), &input).unwrap().configuration.unwrap();
+        assert!(written.contains("authenticators = [\"x509\"]"), "{written}");
     }
 
     #[test]

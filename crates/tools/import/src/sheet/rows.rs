@@ -10,7 +10,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rollcall_api_model::{GivenIdentity, PASSWORD_BYTES_MAX, UserProperty};
 use rollcall_cluster::{Role, User};
 use rollcall_identities::{DeviceKey, validate_properties};
-use rollcall_text_files::{column_key, is_spreadsheet_damage, spreadsheet_artifact};
+use rollcall_text_files::{column_key, is_date, is_spreadsheet_damage, spreadsheet_artifact};
 use std::collections::HashMap;
 
 /// Columns that identify an exported roll call.
@@ -239,9 +239,9 @@ fn validate_password(password: &str) -> Result<(), String> {
         return Err(format!("the password is longer than {PASSWORD_BYTES_MAX} bytes"));
     }
 
-    if is_spreadsheet_damage(password) {
+    if is_spreadsheet_damage(password) || is_date(password) {
         return Err(
-            "the password looks like a formula or a number that a spreadsheet rounded; format the column as text \
+            "the password looks like a formula, a date or a number that a spreadsheet rounded; format the column as text \
              and enter it again, or use `rollcall users set` if it is correct"
                 .to_owned(),
         );

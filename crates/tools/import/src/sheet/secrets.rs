@@ -3,7 +3,7 @@
 use rollcall_text_files::column_key;
 use std::collections::HashSet;
 
-const SECRET_ENDINGS: [&str; 6] = ["key", "psk", "pin", "puk", "hash", "otp"];
+const SECRET_ENDINGS: [&str; 8] = ["key", "psk", "pin", "puk", "hash", "otp", "opc", "adm"];
 const SECRET_PARTS: [&str; 16] = [
     "secret",
     "token",
@@ -48,6 +48,8 @@ const IDENTIFIER_ENDINGS: [&str; 12] =
 /// With fewer values, any column may lack repetitions.
 const RANDOM_VALUES_MIN: usize = 3;
 const RANDOM_CHARS_MIN: usize = 6;
+/// 128 bits, in hexadecimal.
+const KEY_DIGITS_MIN: usize = 32;
 /// Names and dates share their first characters.
 const COMMON_PREFIX_CHARS: usize = 3;
 
@@ -70,7 +72,11 @@ pub(super) fn suggests_password(name: &str) -> bool {
 pub(super) fn may_be_secret(name: &str, values: &[&str]) -> bool {
     suggests_password(name)
         || header_matches(name, &SECRET_ENDINGS, &SECRET_PARTS)
-        || (look_random(values) && !header_matches(name, &IDENTIFIER_ENDINGS, &[]))
+        || ((look_random(values) || values.iter().any(is_key)) && !header_matches(name, &IDENTIFIER_ENDINGS, &[]))
+}
+
+fn is_key(value: &&str) -> bool {
+    value.len() >= KEY_DIGITS_MIN && value.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn look_random(values: &[&str]) -> bool {

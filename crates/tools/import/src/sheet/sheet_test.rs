@@ -99,6 +99,8 @@ fn a_column_of_random_codes_is_no_label_by_default() {
     );
     assert_eq!(kinds(&sheet), ["client_id", "unknown", "label", "label"]);
     assert!(sheet.columns[1].secret && sheet.columns[1].examples.is_empty());
+
+    assert!(read(&format!("client id,Ki\na,{}", "4B".repeat(16))).columns[1].secret);
 }
 
 #[test]

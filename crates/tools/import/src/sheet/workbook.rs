@@ -3,6 +3,7 @@
 use calamine::{Data, Ods, Reader, SheetType, SheetVisible, Xlsx};
 use quick_xml::events::{BytesStart, Event};
 use std::{
+    collections::{HashMap, HashSet},
     fmt::Display,
     io::{self, BufRead, BufReader, Cursor, Read as _},
 };
@@ -14,6 +15,7 @@ const UNPACKED_BYTES_MAX: u64 = 256 << 20;
 const CELL_BYTES: u64 = 64;
 /// A spreadsheet keeps 15 digits of a number.
 const EXACT_NUMBER_MAX: f64 = 1e15;
+const FORMAT_BYTES_MAX: usize = 255;
 const ODS_CONTENT: &str = "content.xml";
 const TOO_LARGE: &str = "the workbook has more than 256 MiB of cells; delete the unused ones, or save the sheet as CSV";
 
@@ -26,6 +28,8 @@ pub(super) struct Worksheet {
 #[derive(Default)]
 struct Cells {
     values: Vec<((u32, u32), String)>,
+    /// The last row of each merged cell.
+    merged_rows: HashMap<(u32, u32), u32>,
     text_bytes: u64,
     rows: u64,
     columns: u64,
@@ -136,7 +140,7 @@ fn read_ods(bytes: &[u8]) -> Result<Vec<Worksheet>, String> {
 
         let mut cells = Cells::default();
         for (row, column, value) in range.used_cells() {
-            cells.add((top + row as u32, left + column as u32), text(value, 0))?;
+            cells.add((top + row as u32, left + column as u32), text(value))?;
         }
 
         worksheets.push(Worksheet { name, csv: cells.into_csv()? });
@@ -151,15 +155,9 @@ fn read_xlsx(bytes: &[u8]) -> Result<Vec<Worksheet>, String> {
     let mut worksheets = Vec::new();
     let mut total_bytes = 0;
     for name in visible_worksheets(workbook.sheets_metadata()) {
-        let mut reader = workbook.worksheet_cells_reader(&name).map_err(unreadable)?;
-
-        let mut cells = Cells::default();
-        while let Some((cell, style)) = reader.next_cell_with_style_id().map_err(unreadable)? {
-            // The format `00000` shows the number 42 as 00042.
-            let format = reader.styles().get(style).and_then(|style| style.number_format.as_ref());
-            let zeros = format.map(|format| &format.format_code).filter(|code| code.bytes().all(|byte| byte == b'0'));
-
-            cells.add(cell.get_position(), text(&cell.get_value().clone().into(), zeros.map_or(0, String::len)))?;
+        let mut cells = xlsx_cells(&mut workbook, &name)?;
+        for merged in workbook.merge_cells_by_sheet_name(&name).map_err(unreadable)? {
+            cells.merged_rows.insert(merged.start, merged.end.0);
         }
 
         total_bytes += cells.bytes();
@@ -173,12 +171,47 @@ fn read_xlsx(bytes: &[u8]) -> Result<Vec<Worksheet>, String> {
     Ok(worksheets)
 }
 
+fn xlsx_cells(workbook: &mut Xlsx<Cursor<&[u8]>>, name: &str) -> Result<Cells, String> {
+    let mut cells = Cells::default();
+    let mut without_value = HashSet::new();
+
+    let mut reader = workbook.worksheet_cells_reader(name).map_err(unreadable)?;
+    while let Some((cell, style)) = reader.next_cell_with_style_id().map_err(unreadable)? {
+        let value: Data = cell.get_value().clone().into();
+        if value == Data::Empty {
+            without_value.insert(cell.get_position());
+        }
+
+        let format = reader.styles().get(style).and_then(|style| style.number_format.as_ref());
+        let shown = format.and_then(|format| formatted_integer(&value, &format.format_code));
+        cells.add(cell.get_position(), shown.unwrap_or_else(|| text(&value)))?;
+    }
+    drop(reader);
+
+    // A program that writes a workbook may not calculate it.
+    let mut reader = workbook.worksheet_cells_reader(name).map_err(unreadable)?;
+    while !without_value.is_empty()
+        && let Some(formula) = reader.next_formula().map_err(unreadable)?
+    {
+        if without_value.remove(&formula.get_position()) && !formula.get_value().is_empty() {
+            let row = u64::from(formula.get_position().0) + 1;
+            return Err(format!(
+                "row {row} of {name:?} has a formula without a result; save the file in a spreadsheet"
+            ));
+        }
+    }
+
+    Ok(cells)
+}
+
 /// Returns a value on one line. A number that has lost digits gets an exponent, as in a saved CSV file.
-fn text(value: &Data, digits_min: usize) -> String {
+fn text(value: &Data) -> String {
     match value {
         Data::Float(number) if number.abs() >= EXACT_NUMBER_MAX => format!("{number:E}").replace('E', "E+"),
-        Data::Float(_) | Data::Int(_) => format!("{:0>1$}", value.to_string(), digits_min.min(u8::MAX.into())),
+        // Errors can have any wording.
+        Data::Error(_) => "#VALUE!".to_owned(),
         Data::DateTime(time) => match time.to_ymd_hms_milli() {
+            (..1900, _, _, hour, minute, second, _) => format!("{hour:02}:{minute:02}:{second:02}"),
             (year, month, day, 0, 0, 0, _) => format!("{year}-{month:02}-{day:02}"),
             (year, month, day, hour, minute, second, _) => {
                 format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")
@@ -186,6 +219,47 @@ fn text(value: &Data, digits_min: usize) -> String {
         },
         _ => super::rows::join_lines(value.to_string()),
     }
+}
+
+/// Returns what a format of zeros and text shows. `"MTR-"00000` makes `MTR-00042` of 42, and that is the device's id.
+fn formatted_integer(value: &Data, format: &str) -> Option<String> {
+    if !matches!(value, Data::Float(_) | Data::Int(_)) || format.len() > FORMAT_BYTES_MAX {
+        return None;
+    }
+
+    // `None` is the place of a digit.
+    let mut parts: Vec<Option<char>> = Vec::new();
+    let mut chars = format.chars();
+    while let Some(next) = chars.next() {
+        match next {
+            '0' => parts.push(None),
+            '"' => parts.extend(chars.by_ref().take_while(|c| *c != '"').map(Some)),
+            '\\' => parts.push(Some(chars.next()?)),
+            '-' | ' ' => parts.push(Some(next)),
+            _ => return None,
+        }
+    }
+
+    let number: u64 = text(value).parse().ok()?;
+    let places = parts.iter().filter(|part| part.is_none()).count();
+    let digits = format!("{number:0places$}");
+
+    // The first place takes the digits that have none.
+    let mut rest = digits.as_str();
+    let mut width = digits.len() - places + 1;
+    let mut shown = String::new();
+    for part in parts {
+        match part {
+            Some(literal) => shown.push(literal),
+            None => {
+                let (taken, left) = rest.split_at(std::mem::replace(&mut width, 1));
+                shown.push_str(taken);
+                rest = left;
+            }
+        }
+    }
+
+    rest.is_empty().then_some(shown)
 }
 
 impl Cells {
@@ -217,11 +291,22 @@ impl Cells {
         let mut values = self.values.into_iter().peekable();
 
         let mut writer = csv::Writer::from_writer(Vec::new());
+        let mut above = vec![(String::new(), 0); self.columns as usize];
         for row in 0..self.rows as u32 {
-            let record = (0..self.columns as u32).map(|column| {
-                values.next_if(|(position, _)| *position == (row, column)).map(|(_, text)| text).unwrap_or_default()
-            });
-            writer.write_record(record).map_err(unreadable)?;
+            // A merged cell applies to all its rows.
+            for (column, (text, last_row)) in (0..).zip(&mut above) {
+                if let Some((position, value)) = values.next_if(|(position, _)| *position == (row, column)) {
+                    *text = value;
+                    *last_row = self.merged_rows.get(&position).copied().unwrap_or(row);
+                } else if *last_row < row {
+                    text.clear();
+                }
+            }
+
+            writer.write_record(above.iter().map(|(text, _)| text)).map_err(unreadable)?;
+            if writer.get_ref().len() as u64 > UNPACKED_BYTES_MAX {
+                return Err(TOO_LARGE.to_owned());
+            }
         }
 
         String::from_utf8(writer.into_inner().map_err(unreadable)?).map_err(unreadable)

@@ -5,7 +5,8 @@ use std::io::{Cursor, Write as _};
 use zip::{ZipWriter, write::SimpleFileOptions};
 
 const RELATIONSHIPS: &str = "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
-const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="00000"/></numFmts>
+const MERGED: &str = r#"<mergeCells><mergeCell ref="C8:C9"/></mergeCells>"#;
+const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="&quot;M&quot;\-000-00"/></numFmts>
     <cellXfs><xf numFmtId="0"/><xf numFmtId="164" applyNumberFormat="1"/><xf numFmtId="14"/></cellXfs></styleSheet>"#;
 
 fn archive(files: &[(String, String)]) -> Vec<u8> {
@@ -25,7 +26,10 @@ fn xlsx(worksheets: &[&str]) -> Vec<u8> {
     for (n, rows) in worksheets.iter().enumerate() {
         sheets += &format!(r#"<sheet name="S{n}" sheetId="{n}" r:id="r{n}"/>"#);
         links += &format!(r#"<Relationship Id="r{n}" Type="{RELATIONSHIPS}/worksheet" Target="worksheets/{n}.xml"/>"#);
-        files.push((format!("xl/worksheets/{n}.xml"), format!("<worksheet><sheetData>{rows}</sheetData></worksheet>")));
+        files.push((
+            format!("xl/worksheets/{n}.xml"),
+            format!("<worksheet><sheetData>{rows}</sheetData>{MERGED}</worksheet>"),
+        ));
     }
 
     let root = format!(r#"<Relationship Id="r" Type="{RELATIONSHIPS}/officeDocument" Target="xl/workbook.xml"/>"#);
@@ -92,8 +96,20 @@ fn numbers_keep_their_digits_or_are_rejected_with_their_row() {
 
     let (rows, errors) = read(&xlsx(&[&notes, &devices]));
 
-    assert_eq!(rows, ["3: 356938035643809 Tromsø, \"north\"", "4: 00042 Tromsø, \"north\""], "{errors}");
+    assert_eq!(rows, ["3: 356938035643809 Tromsø, \"north\"", "4: M-000-42 Tromsø, \"north\""], "{errors}");
     assert!(errors.starts_with("row 5: ") && errors.contains("row 6: the client id \"2026-03-01\""), "{errors}");
+}
+
+#[test]
+fn a_merged_cell_applies_to_its_rows_and_a_formula_needs_its_result() {
+    let row = |number: u32, rest: &str| {
+        format!(r#"<row r="{number}">{}{rest}</row>"#, text_cell(&format!("B{number}"), &format!("m{number}")))
+    };
+    let merged = [numbered(&[]), row(8, &text_cell("C8", "oslo")), row(9, r#"<c r="C9"/>"#), row(10, "")].concat();
+    assert_eq!(read(&xlsx(&[&merged])).0, ["8: m8 oslo", "9: m9 oslo", "10: m10"]);
+
+    let uncalculated = numbered(&[]) + &row(3, r#"<c r="C3"><f>B3</f><v></v></c>"#);
+    assert!(read(&xlsx(&[&uncalculated])).1.starts_with("row 3 of \"S0\" has a formula without a result"));
 }
 
 #[test]

@@ -8,7 +8,11 @@ use rollcall_http_gateway::{
     request::{body, parameters::Parameters},
 };
 use rollcall_import::sheet::{Sheet, SheetOptions, UnknownColumns};
+use tokio::sync::Semaphore;
 use utoipa::IntoParams;
+
+/// A small workbook can unpack to hundreds of MiB. The other requests wait with their list permits.
+static READING_SLOTS: Semaphore = Semaphore::const_new(2);
 
 const PARAMETERS: &[&str] = &[
     "id_column",
@@ -83,7 +87,13 @@ impl SheetRequest {
             parameters.number("from", 0..=SHEET_DEVICES_MAX as u64, "from must be an integer from 0 to 100000")?;
 
         let copy = options.clone();
-        let sheet = offload(call, move || Sheet::read(&bytes, &copy)).await?;
+        let slot = READING_SLOTS.acquire().await.map_err(|_| Problem::TOO_MANY_LISTS)?;
+        let read = move || {
+            let _slot = slot;
+            Sheet::read(&bytes, &copy)
+        };
+
+        let sheet = offload(call, read).await?;
         Ok(SheetRequest { sheet, options, recreate_users, from: from.unwrap_or(0) as usize })
     }
 }

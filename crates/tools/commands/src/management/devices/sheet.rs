@@ -45,8 +45,7 @@ impl NodeImport<'_> {
         }
 
         if !dry_run {
-            consent::approve(&check.plan, self.is_confirmed)?;
-            return self.import(&check);
+            return self.import(&check, consent::approve(&check.plan, self.is_confirmed)?);
         }
 
         let SheetCheck { devices, existing_devices, users, existing_users, plan, .. } = check;
@@ -64,13 +63,13 @@ impl NodeImport<'_> {
         )
     }
 
-    fn import(&self, check: &SheetCheck) -> Result<(), Failure> {
+    fn import(&self, check: &SheetCheck, confirm: &str) -> Result<(), Failure> {
         let progress = progress_bar("devices", check.devices as usize);
         let mut identities = Imported::default();
         let mut users = Imported::default();
 
         let mut next = Some(0);
-        let mut confirm = Some(check.plan.confirm.clone());
+        let mut confirm = Some(confirm.to_owned());
         while let Some(from) = next {
             progress.set_position(from);
             let step: SheetImported = self.post("device-sheets", from, confirm.as_deref()).map_err(|failure| {

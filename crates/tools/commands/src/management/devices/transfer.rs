@@ -232,12 +232,12 @@ fn import_identities(arguments: &ImportArguments, upload: &Upload) -> Result<(),
         return output::print_result(as_json, &result, format_args!("{count} identities are valid"));
     }
 
-    consent::approve(&plan, arguments.yes)?;
+    let confirm = consent::approve(&plan, arguments.yes)?;
 
     // The bar is hidden unless standard error is a terminal.
     let progress = ProgressBar::new(bytes);
     let mut body = progress.wrap_read(&upload.body[..]);
-    let path = format!("device-identities?{}", consent::parameter(&plan.confirm));
+    let path = format!("device-identities?{}", consent::parameter(confirm));
     let response = api.post_file(&path, bytes, SendBody::from_reader(&mut body));
     let response = response.map_err(|failure| with_advice(failure, progress.position()));
     progress.finish_and_clear();
