@@ -67,6 +67,8 @@ apply:
   pruneSections: []
   # -- Also prune sinks and sources that have undelivered records.
   discardRecords: false
+  # -- Apply the manifest even if connected clients lose access through an allow policy (`--yes`).
+  allowLostAccess: false
   # -- Seconds that the job waits for a cluster that is starting or being upgraded.
   waitSeconds: 600
   # -- Timeout of the job, in seconds. Helm itself waits for five minutes, unless its `--timeout` is longer.

@@ -154,7 +154,7 @@ def alerts_by_site_and_keeps_past_alerts(t: Context) -> None:
     t.checks.view("site-alerts")
 
     for path in "alert-rules/site-down", "fleets/gates", "device-identities/gate-1":
-        t.call("DELETE", f"{path}?discard_records=true")
+        t.call("DELETE", f"{path}?confirm=records_discarded")
     if not history:
         t.call("DELETE", "history/default")
 

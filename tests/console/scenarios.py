@@ -300,7 +300,7 @@ def repairs_a_stuck_sink(t) -> None:
         browser.shows("#dead-letters", "skipped by an operator")
         browser.go("rules")
         for path in ("rules/bills", "rules/misspelt", "sinks/billing"):
-            t.call("DELETE", f"{path}?discard_records=true")
+            t.call("DELETE", f"{path}?confirm=records_discarded")
 
 
 def creates_republish_and_postgres_sinks(t) -> None:

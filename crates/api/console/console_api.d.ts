@@ -7,7 +7,7 @@ declare namespace Api {
     "revision"?: number;
     "role": "viewer" | "operator" | "admin";
     "secret_key"?: string;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type AclEntry = {
     "action": Api.ClaimedAction;
@@ -88,7 +88,7 @@ declare namespace Api {
     "remark"?: string;
     "revision"?: number;
     "rule"?: string;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type AlertPage = {
     "alerts": Array<Api.Alert>;
@@ -107,12 +107,12 @@ declare namespace Api {
     "kind": "offline" | "silent" | "flapping" | "online_share";
     "name"?: string;
     "revision"?: number;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
     "window_s"?: number;
   };
   type AlertSetup = {
     "tested": boolean;
-    "warnings": Array<Api.ResourceWarning>;
+    "warnings": Array<Api.ChangeFinding>;
   };
   type AlertTotals = {
     "fleet": string;
@@ -185,7 +185,7 @@ declare namespace Api {
       "retain_as_published"?: boolean;
       "where"?: string | null;
     }>;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type Backup = string;
   type BlockKind = "client_id" | "username" | "address";
@@ -316,7 +316,7 @@ declare namespace Api {
     "name"?: string;
     "revision"?: number;
     "usernames": Array<string>;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type ClientPage = {
     "clients": Array<Api.ListedClient>;
@@ -456,7 +456,7 @@ declare namespace Api {
     "priority"?: number;
     "remark"?: string;
     "revision"?: number;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type Explained = {
     "allowed": boolean;
@@ -492,7 +492,7 @@ declare namespace Api {
     "remark"?: string;
     "revision"?: number;
     "usernames"?: Array<string>;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type FleetCountList = {
     "fleets": Array<Api.FleetCounts>;
@@ -820,7 +820,7 @@ declare namespace Api {
     "filters"?: Array<string>;
     "name"?: string;
     "revision"?: number;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type HttpSink = {
     "batch_records"?: number;
@@ -848,7 +848,7 @@ declare namespace Api {
     "username"?: string | null;
     "value"?: string | null;
     "via_users"?: Array<string> | null;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
     "when_full"?: "reject" | "drop";
   };
   type IdentityLines = string;
@@ -870,7 +870,7 @@ declare namespace Api {
       "scopes"?: Array<string> | null;
     }>;
     "session_s"?: number;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type IgnoredValue = {
     "origin": string;
@@ -925,7 +925,7 @@ declare namespace Api {
     "username"?: string | null;
     "value"?: string | null;
     "via_users"?: Array<string> | null;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
     "when_full"?: "reject" | "drop";
   };
   type KafkaSource = {
@@ -949,7 +949,7 @@ declare namespace Api {
     "topics"?: Array<string>;
     "type": "kafka";
     "username"?: string | null;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type KeepAliveChanged = {
     "keepalive": number;
@@ -1012,7 +1012,7 @@ declare namespace Api {
     "subscribes_per_second"?: number;
     "subscriptions"?: number;
     "unsubscribes_per_second"?: number;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
     "will_connects_per_second"?: number;
   };
   type ListedClient = (Api.Client) & ({
@@ -1064,19 +1064,13 @@ declare namespace Api {
     "references"?: Array<string>;
     "section": string;
   };
-  type ManifestFinding = {
-    "field": string;
-    "message": string;
-    "name": string;
-    "section": string;
-  };
   type ManifestPlan = {
     "administrators": Array<string>;
     "caller"?: string | null;
     "changes": Array<Api.ManifestChange>;
-    "errors": Array<Api.ManifestFinding>;
+    "errors": Array<Api.ChangeFinding>;
     "findings"?: Array<Api.ChangeFinding>;
-    "warnings": Array<Api.ManifestFinding>;
+    "warnings": Array<Api.ChangeFinding>;
   };
   type Message = {
     "payload"?: string | null;
@@ -1149,7 +1143,7 @@ declare namespace Api {
     "value"?: string | null;
     "version"?: "5" | "3.1.1";
     "via_users"?: Array<string> | null;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
     "when_full"?: "reject" | "drop";
   };
   type MqttSource = {
@@ -1188,7 +1182,7 @@ declare namespace Api {
     "url"?: string;
     "username"?: string | null;
     "version"?: "5" | "3.1.1";
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type Node = {
     "alive": boolean;
@@ -1366,7 +1360,7 @@ declare namespace Api {
     "username"?: string | null;
     "value"?: string | null;
     "via_users"?: Array<string> | null;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
     "when_full"?: "reject" | "drop";
   };
   type PresenceEventData = {
@@ -1547,7 +1541,7 @@ declare namespace Api {
     "utf8_payload"?: string | number | boolean;
     "value"?: string | null;
     "via_users"?: Array<string> | null;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
     "when_full"?: "reject" | "drop";
   };
   type ResourceKindInfo = {
@@ -1564,11 +1558,6 @@ declare namespace Api {
   };
   type ResourceKinds = {
     "kinds": Array<Api.ResourceKindInfo>;
-  };
-  type ResourceWarning = {
-    "code": string;
-    "field": string;
-    "message": string;
   };
   type Restored = {
     "accounts": number;
@@ -1642,7 +1631,7 @@ declare namespace Api {
     "type": "rocketmq";
     "value"?: string | null;
     "via_users"?: Array<string> | null;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
     "when_full"?: "reject" | "drop";
   };
   type RocketmqSource = {
@@ -1665,7 +1654,7 @@ declare namespace Api {
     "topic"?: string;
     "topics"?: Array<string>;
     "type": "rocketmq";
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type Role = "client" | "viewer" | "operator" | "admin";
   type RollCall = {
@@ -1706,7 +1695,7 @@ declare namespace Api {
     "revision"?: number;
     "sinks": Array<string>;
     "sql": string;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type RuleCounterList = {
     "rules": Array<Api.RuleCounters>;
@@ -1732,7 +1721,7 @@ declare namespace Api {
     "rejected_by"?: string | null;
     "sample_payload"?: string | null;
     "sample_topic"?: string | null;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type Scope = "status" | "call" | "publish" | "read" | "plan";
   type Session = {
@@ -1759,7 +1748,7 @@ declare namespace Api {
     "remark"?: string;
     "revision"?: number;
     "updated_at"?: number | null;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type SharedGroup = {
     "condition_id"?: string | null;
@@ -1976,7 +1965,7 @@ declare namespace Api {
     "filter": string;
     "name"?: string;
     "revision"?: number;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type Topics = {
     "next"?: string | null;
@@ -2029,7 +2018,7 @@ declare namespace Api {
     "revision"?: number;
     "username"?: string;
     "username_prefix"?: string;
-    "warnings"?: Array<Api.ResourceWarning>;
+    "warnings"?: Array<Api.ChangeFinding>;
   };
   type UserProperty = {
     "name": string;

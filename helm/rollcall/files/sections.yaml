@@ -26,6 +26,7 @@ apply:
   prune: false
   pruneSections: []
   discardRecords: false
+  allowLostAccess: false
   waitSeconds: 600
   seconds: 3600
 config: {}

@@ -33,6 +33,7 @@ data:
   "PRUNE" (ternary "true" "false" (not (empty $apply.prune)))
   "PRUNE_SECTIONS" (join "," ($apply.pruneSections | default list))
   "DISCARD_RECORDS" (ternary "true" "false" (not (empty $apply.discardRecords)))
+  "ALLOW_LOST_ACCESS" (ternary "true" "false" (not (empty $apply.allowLostAccess)))
   "WAIT_SECONDS" (int $apply.waitSeconds | toString)
 }}
 {{- $job := include "rollcall.hookJob" (dict "root" . "component" "apply" "hook" "post-install,post-upgrade,post-rollback"

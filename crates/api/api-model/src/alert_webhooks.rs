@@ -1,6 +1,6 @@
 //! The webhooks of alert rules.
 
-use crate::resources::ResourceWarning;
+use crate::findings::ChangeFinding;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ pub enum WebhookFormat {
 pub struct AlertSetup {
     /// True if a test notification was sent and accepted.
     pub tested: bool,
-    pub warnings: Vec<ResourceWarning>,
+    pub warnings: Vec<ChangeFinding>,
 }
 
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)] // No `Debug`: a URL may hold a secret.

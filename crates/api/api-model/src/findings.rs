@@ -1,5 +1,6 @@
 //! What the check of a change reports.
 
+use crate::consent::Consent;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
@@ -8,21 +9,25 @@ use utoipa::ToSchema;
 pub const FINDINGS_HEADER: &str = "rollcall-findings";
 /// Precedes the path of a change that is only checked. An older node rejects the path, but would ignore a parameter.
 pub const DRY_RUN_PREFIX: &str = "dry-run/";
-/// The value of the parameter `confirm` that allows every finding.
-pub const CONFIRM_ALL: &str = "all";
-/// The value of the parameter `confirm` for a plan that affects nothing.
-pub const CONFIRM_NOTHING: &str = "none";
 
-/// Something that a change opens, cuts off or deletes, or that does not match.
+/// Something that a change opens, cuts off or deletes, or that does not match or is invalid.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ChangeFinding {
-    /// `warning`, or `note` for an effect that the change itself states.
+    /// `error`, `warning`, or `note` for an effect that the change itself states.
+    #[serde(default)]
+    #[schema(required = true)]
     pub severity: String,
     /// A stable name, such as `allows_all_topics`.
+    #[serde(default)]
+    #[schema(required = true)]
     pub code: String,
     /// `users`, `policies`, a kind of resource, or another first segment of a path.
+    #[serde(default)]
+    #[schema(required = true)]
     pub section: String,
     /// Empty for the whole section.
+    #[serde(default)]
+    #[schema(required = true)]
     pub name: String,
     /// Empty for the whole entry.
     pub field: String,
@@ -40,6 +45,11 @@ impl ChangeFinding {
     pub fn warning(code: &str, section: &str, name: &str, message: impl Into<String>) -> Self {
         let [severity, code, section, name] = ["warning", code, section, name].map(str::to_owned);
         ChangeFinding { severity, code, section, name, message: message.into(), ..ChangeFinding::default() }
+    }
+
+    #[must_use]
+    pub fn error(section: &str, name: &str, message: impl Into<String>) -> Self {
+        ChangeFinding { severity: "error".to_owned(), ..Self::warning("invalid", section, name, message) }
     }
 
     #[must_use]
@@ -90,8 +100,7 @@ pub struct DryRun {
 impl DryRun {
     #[must_use]
     pub fn of(findings: Vec<ChangeFinding>) -> Self {
-        let counts = findings.iter().filter_map(|finding| Some((finding.code.as_str(), finding.count?)));
-        DryRun { confirm: confirmation(counts), findings }
+        DryRun { confirm: Consent::to_plan(&findings).to_string(), findings }
     }
 
     /// Adds the plan of a later step.
@@ -99,10 +108,4 @@ impl DryRun {
         self.findings.extend(step.findings);
         *self = DryRun::of(std::mem::take(&mut self.findings));
     }
-}
-
-/// Returns the value of the parameter `confirm` that allows these counts of findings.
-pub fn confirmation<'a>(counts: impl IntoIterator<Item = (&'a str, u64)>) -> String {
-    let items: Vec<String> = counts.into_iter().map(|(code, count)| format!("{code}:{count}")).collect();
-    if items.is_empty() { CONFIRM_NOTHING.to_owned() } else { items.join(",") }
 }

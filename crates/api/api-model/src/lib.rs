@@ -23,6 +23,7 @@ mod clients;
 mod cluster;
 #[cfg(test)]
 mod compatibility_test;
+mod consent;
 mod conversions;
 mod data_plane;
 mod device_sheets;
@@ -66,6 +67,7 @@ pub use calls::*;
 pub use certificates::*;
 pub use clients::*;
 pub use cluster::*;
+pub use consent::*;
 pub use data_plane::*;
 pub use device_sheets::*;
 pub use devices::*;

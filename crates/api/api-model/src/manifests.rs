@@ -87,30 +87,13 @@ pub struct FieldChange {
     pub after: Option<String>,
 }
 
-/// An error or warning.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, ToSchema)]
-pub struct ManifestFinding {
-    pub section: String,
-    /// Empty for the whole section.
-    pub name: String,
-    /// Empty for the whole entry.
-    pub field: String,
-    pub message: String,
-}
-
-impl From<ChangeFinding> for ManifestFinding {
-    fn from(ChangeFinding { section, name, field, message, .. }: ChangeFinding) -> Self {
-        ManifestFinding { section, name, field, message }
-    }
-}
-
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ManifestPlan {
     /// Changed passwords are not included.
     pub changes: Vec<ManifestChange>,
     /// A manifest with errors cannot be applied.
-    pub errors: Vec<ManifestFinding>,
-    pub warnings: Vec<ManifestFinding>,
+    pub errors: Vec<ChangeFinding>,
+    pub warnings: Vec<ChangeFinding>,
     /// Those with the severity `warning` are also in `warnings`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<ChangeFinding>,

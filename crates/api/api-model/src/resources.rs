@@ -1,5 +1,6 @@
 //! What all kinds of resources have in common.
 
+use crate::findings::ChangeFinding;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -30,16 +31,6 @@ pub struct ResourceKindInfo {
     pub example: Value,
 }
 
-/// A way in which valid settings do not do what they appear to say.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
-pub struct ResourceWarning {
-    /// A stable name, such as `unknown_field`.
-    pub code: String,
-    /// The path of the field that the warning is about.
-    pub field: String,
-    pub message: String,
-}
-
 /// A resource without its secrets. `F` has the fields of its kind, which also defines the schema.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Resource<F = Map<String, Value>> {
@@ -49,7 +40,7 @@ pub struct Resource<F = Map<String, Value>> {
     #[serde(flatten)]
     pub fields: F,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<ResourceWarning>,
+    pub warnings: Vec<ChangeFinding>,
 }
 
 /// All resources of a kind, sorted by name.

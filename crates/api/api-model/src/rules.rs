@@ -1,7 +1,7 @@
 //! Tests and counters of rules.
 
+use crate::findings::ChangeFinding;
 use crate::messages::GivenMessage;
-use crate::resources::ResourceWarning;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -40,7 +40,7 @@ pub struct RuleTestResult {
     pub sample_payload: Option<String>,
     /// Absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub warnings: Vec<ResourceWarning>,
+    pub warnings: Vec<ChangeFinding>,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]

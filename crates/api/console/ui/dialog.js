@@ -1,6 +1,6 @@
 // Modal dialogs: forms, confirmations and read-only details. One is open at a time.
 
-import { ApiError, reload, request } from "../api/http.js";
+import { ApiError, reload, query, request } from "../api/http.js";
 import { route } from "../router.js";
 import { Fields } from "./fields.js";
 import { DeletionFindings, findingNotices, hasDryRun } from "./findings.js";
@@ -141,10 +141,9 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
 export function DeleteButton({ path, what, effect, needs = "admin", label = "Delete", done = "Deleted" }) {
   // Only a loss that the dialog has shown counts as confirmed.
   let confirmation = "";
-  /** @param {Api.DryRun["findings"]} findings */
-  const onShown = (findings) => {
-    const mayDiscard = findings.some(({ code }) => ["records_discarded", "not_checked"].includes(code));
-    confirmation = mayDiscard && /^(users|sinks|sources)\//.test(path) ? "?discard_records=true" : "";
+  /** @param {Api.DryRun} plan */
+  const onShown = ({ confirm }) => {
+    confirmation = query({ confirm });
   };
 
   const submit = async () => {

@@ -37,15 +37,15 @@ export function LastFindings() {
 
 /**
  * The dry run of a deletion.
- * @param {{ path: string, onShown?: (findings: Api.DryRun["findings"]) => void }} props
+ * @param {{ path: string, onShown?: (plan: Api.DryRun) => void }} props
  */
 export function DeletionFindings({ path, onShown }) {
   const [content, setContent] = useState(/** @type {Html} */ ("Checking the effects…"));
   useEffect(() => {
     dryRun(path, { method: "DELETE" })
-      .then(({ findings }) => {
-        setContent(findingNotices(findings));
-        onShown?.(findings);
+      .then((plan) => {
+        setContent(findingNotices(plan.findings));
+        onShown?.(plan);
       })
       .catch((error) => setContent(html`<${Notice} tone="warn">${describe(error)}<//>`));
   }, [path]);

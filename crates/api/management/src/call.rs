@@ -2,7 +2,6 @@
 
 use crate::{
     caller::{Caller, refusal_problem},
-    check::widening,
     payloads::PayloadAccess,
     review::Review,
 };
@@ -94,9 +93,6 @@ impl Call<'_> {
         only_if: Condition,
         change: ManagedChange,
     ) -> Result<ClusterOutcome, Problem> {
-        self.review.prepare(&change, self.caller.name()).await;
-        self.read_state(|state| widening::ensure_confirmed(state, &change, self.query.as_deref()))??;
-
         match self.review.commit(self.change_request(only_if, change)).await.map_err(|_| Problem::NO_QUORUM)? {
             ClusterOutcome::Refused(refusal) => Err(refusal_problem(&refusal)),
             outcome => Ok(outcome),

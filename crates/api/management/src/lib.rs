@@ -22,7 +22,6 @@ mod device_leftovers;
 mod devices;
 mod diagnosis;
 mod diagnostics;
-mod discarding;
 mod download;
 mod fault_tolerance;
 mod fleets;
@@ -57,6 +56,7 @@ mod statistics;
 mod tdmq;
 #[cfg(test)]
 mod typescript;
+mod undelivered;
 mod webhook_formats;
 mod webhook_parts;
 

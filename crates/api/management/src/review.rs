@@ -1,7 +1,11 @@
-//! Checks the change of one request before it is committed, and stops a dry run at that point.
+//! Checks the change of one request before it is committed. It stops a dry run at that point, and a change that
+//! exceeds its consent.
 
-use crate::check::{self, ChangeSet, DRY_RUN_TIMEOUT, Report, WRITE_TIMEOUT, lockout};
-use rollcall_api_model::ChangeFinding;
+use crate::{
+    check::{self, ChangeSet, DRY_RUN_TIMEOUT, Report, WRITE_TIMEOUT, lockout},
+    detailed_problem::DetailedProblem,
+};
+use rollcall_api_model::{ChangeFinding, Consent, RECORDS_DISCARDED};
 use rollcall_cluster::{
     Actor, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, ClusterState, ManagedChange, ManagedRequest,
 };
@@ -24,21 +28,29 @@ pub(crate) struct Review<'a> {
     /// The copy of the state to which a dry run commits.
     scratch: RefCell<Option<Box<ClusterState>>>,
     has_stopped: Cell<bool>,
+    /// What the following steps may still do.
+    consent: RefCell<Consent>,
+    /// True once the handler has spent consent on a plan of its own, which covers its commits.
+    has_own_plan: Cell<bool>,
+    rejection: Cell<Option<DetailedProblem>>,
 }
 
 impl<'a> Review<'a> {
-    pub(crate) fn new(worker: &'a Worker) -> Self {
+    pub(crate) fn new(worker: &'a Worker, consent: Consent) -> Self {
         Review {
             worker,
             is_dry_run: false,
             report: OnceCell::new(),
             scratch: RefCell::default(),
             has_stopped: Cell::default(),
+            consent: RefCell::new(consent),
+            has_own_plan: Cell::default(),
+            rejection: Cell::default(),
         }
     }
 
     pub(crate) fn dry_run(worker: &'a Worker) -> Self {
-        Review { is_dry_run: true, ..Review::new(worker) }
+        Review { is_dry_run: true, ..Review::new(worker, Consent::unlimited()) }
     }
 
     pub(crate) fn is_dry_run(&self) -> bool {
@@ -54,21 +66,45 @@ impl<'a> Review<'a> {
         self.has_stopped.get()
     }
 
+    /// Returns what remains of the request's consent.
+    pub(crate) fn consent(&self) -> Consent {
+        self.consent.borrow().clone()
+    }
+
+    /// Adds a consent that the request gives in its body.
+    pub(crate) fn accept(&self, code: &str, is_set: bool) {
+        self.consent.replace(self.consent().accepting(code, is_set));
+    }
+
+    /// Deducts the findings of a step that the handler has planned, and is about to commit.
+    pub(crate) fn spend(&self, findings: &[ChangeFinding]) -> Result<(), DetailedProblem> {
+        self.has_own_plan.set(true);
+        Ok(self.consent.borrow_mut().spend(findings)?)
+    }
+
+    /// Returns the error that replaces the handler's response, if a commit lacked consent.
+    pub(crate) fn take_rejection(&self) -> Option<DetailedProblem> {
+        self.rejection.take()
+    }
+
     /// Checks a change ahead of [`Self::commit`]. This node's copy of the settings is current afterwards.
     pub(crate) async fn prepare(&self, change: &ManagedChange, by: &str) {
-        self.check(change, by, if self.is_dry_run { DRY_RUN_TIMEOUT } else { WRITE_TIMEOUT }).await;
+        self.check(change, by, self.is_dry_run).await;
     }
 
-    /// Like [`Self::prepare`], for a change that depends on the findings.
-    pub(crate) async fn prepare_thoroughly(&self, change: &ManagedChange, by: &str) {
-        self.check(change, by, DRY_RUN_TIMEOUT).await;
-    }
-
-    /// Checks and commits a change. A dry run gets its refusal, or else an error that ends the handler.
+    /// Checks and commits a change. A dry run gets its refusal, or else an error that ends the handler. So does a
+    /// change that lacks consent.
     pub(crate) async fn commit(&self, request: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {
         self.prepare(&request.change, &request.requested_by).await;
         if self.removes_last_admin(&request.change) {
             return Ok(ClusterOutcome::Refused(ClusterRefusal::LastAdmin));
+        }
+
+        if !self.has_own_plan.get()
+            && let Err(missing) = self.consent().spend(self.findings())
+        {
+            self.rejection.set(Some(DetailedProblem::from(missing).followed_by("this request changed nothing")));
+            return Err(ChangeUnavailable);
         }
 
         let outcome = self.commit_maintenance(request).await?;
@@ -101,11 +137,20 @@ impl<'a> Review<'a> {
 
     /// Checks a change that the handler does not commit.
     pub(crate) async fn preview(&self, change: &ManagedChange) -> Report {
-        self.check(change, "", DRY_RUN_TIMEOUT).await;
+        self.check(change, "", true).await;
         self.report.get().cloned().unwrap_or_default()
     }
 
-    /// Sets the result for a request whose steps were checked together.
+    /// Checks all steps of a request together.
+    pub(crate) async fn check_all(&self, changes: ChangeSet, is_preview: bool) {
+        // A count that is cut short would reject the change.
+        let needs_counts = changes.may_discard() && !self.consent.borrow().accepts(RECORDS_DISCARDED);
+        let timeout = if is_preview || needs_counts { DRY_RUN_TIMEOUT } else { WRITE_TIMEOUT };
+
+        self.set_report(check::run(self.worker, changes, timeout).await);
+    }
+
+    /// Sets the result for a request that the handler has planned.
     pub(crate) fn set_report(&self, report: Report) {
         self.report.get_or_init(|| report);
     }
@@ -122,7 +167,7 @@ impl<'a> Review<'a> {
         removes
     }
 
-    async fn check(&self, change: &ManagedChange, by: &str, timeout: Duration) {
+    async fn check(&self, change: &ManagedChange, by: &str, is_preview: bool) {
         let deps = &self.worker.deps;
         let read = || {
             let mut changes = None;
@@ -138,7 +183,7 @@ impl<'a> Review<'a> {
         let _may_be_stale = InRuntime { runtime: &deps.runtime, future }.await;
 
         if let Some(changes) = read() {
-            self.set_report(check::run(self.worker, changes, timeout).await);
+            self.check_all(changes, is_preview).await;
         }
     }
 }

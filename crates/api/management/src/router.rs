@@ -4,7 +4,7 @@ use crate::{
     backup,
     call::Call,
     caller::Caller,
-    check, condition,
+    check, condition, consent,
     json_body::problem_response,
     messaging::device_call,
     openapi,
@@ -17,7 +17,7 @@ use crate::{
     sign_in,
 };
 use actix_http::{Method, Request, Response, StatusCode};
-use rollcall_api_model::{DRY_RUN_PREFIX, DryRun};
+use rollcall_api_model::{Consent, DRY_RUN_PREFIX, DryRun};
 use rollcall_http_gateway::{
     body::Body,
     data_plane::{
@@ -72,13 +72,23 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
     }
 
     let query = request.uri().query().map(str::to_owned);
-    let review = if tried.is_some() { Review::dry_run(worker) } else { Review::new(worker) };
+    let review = match route.method {
+        _ if tried.is_some() => Review::dry_run(worker),
+        Method::GET => Review::new(worker, Consent::default()),
+        _ => Review::new(worker, consent::from_query(query.as_deref())?),
+    };
+
     let call = Call { worker, deps: &worker.deps, caller, access, received_at, query, review };
     if tried.is_some() {
         return dry_run(&call, request, route, parameters).await;
     }
 
-    let mut response = (route.handler)(&call, request, parameters).await?;
+    let result = (route.handler)(&call, request, parameters).await;
+    if let Some(rejection) = call.review.take_rejection() {
+        return Ok(into_buffered(rejection.response()));
+    }
+
+    let mut response = result?;
     if response.status().is_success() {
         check::header::attach(&mut response, call.review.findings());
     }

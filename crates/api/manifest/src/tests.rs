@@ -1,7 +1,7 @@
 //! Reads, plans, applies and exports manifests against a snapshot.
 
 use crate::{Input, Plan, SecretSource, Snapshot, UserSteps, add_password_changes, export, target, to_toml};
-use rollcall_api_model::{GivenManifest, GivenUserChange, ManifestFinding};
+use rollcall_api_model::{ChangeFinding, GivenManifest, GivenUserChange};
 use rollcall_cluster::{Policy, ResourceKey, Role};
 use rollcall_resources::RESOURCE_KINDS;
 use rollcall_types::ClusterTime;
@@ -235,9 +235,7 @@ fn overlapping_limits_keep_their_precedence_or_cause_a_warning() {
     assert!(export(&cluster).entries.iter().map(|entry| &entry.name).eq(["default_policy", "z", "a", "root"]));
 
     let warnings = apply(&mut cluster, &limits(2), false).report.warnings;
-    assert!(
-        matches!(&warnings[..], [ManifestFinding { message, .. }] if message.starts_with("z has the same username"))
-    );
+    assert!(matches!(&warnings[..], [ChangeFinding { message, .. }] if message.starts_with("z has the same username")));
 }
 
 #[test]

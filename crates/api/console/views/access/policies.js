@@ -49,8 +49,9 @@ function toPolicy({ name, effect, actions, resources, username, client_id, ip, q
   };
 }
 
-/** @type {(name: string, place: number) => Promise<null>} */
-const putPlace = (name, place) => request(`policies/${segment(name)}/place`, { method: "PUT", body: { place } });
+/** @type {(name: string, place: number, confirmed: string) => Promise<null>} */
+const putPlace = (name, place, confirmed) =>
+  request(`policies/${segment(name)}/place${confirmed}`, { method: "PUT", body: { place } });
 
 /** @param {string} [existing] */
 async function edit(existing) {
@@ -79,16 +80,16 @@ async function edit(existing) {
         : preview.unreachable.find(({ name }) => name === values.name)?.shadowed_by[0];
       place = shadowing === undefined ? undefined : preview.order.indexOf(shadowing);
       if (place === undefined) return previewSummary(preview, values.name);
-      return previewSummary(
-        await dryRun({ set, place }),
-        values.name,
-        `It is saved before ${shadowing}, because it would be unreachable after it.`,
-      );
+
+      const placed = await dryRun({ set, place });
+      confirmed = confirmation({ findings: [...preview.findings ?? [], ...placed.findings ?? []] });
+      const note = `It is saved before ${shadowing}, because it would be unreachable after it.`;
+      return previewSummary(placed, values.name, note);
     },
     async submit(values) {
       await request(`policies/${segment(values.name)}${confirmed}`, { method: "PUT", headers, body: toPolicy(values) });
       // Until this move the policy is unreachable, so clients see only one change.
-      if (place !== undefined) await putPlace(values.name, place);
+      if (place !== undefined) await putPlace(values.name, place, confirmed);
       return `Saved policy ${values.name}.`;
     },
   });
@@ -96,12 +97,12 @@ async function edit(existing) {
 
 /** @type {(name: string, place: number) => Promise<void>} */
 async function move(name, place) {
-  const intro = previewSummary(await dryRun({ move: name, place }), name);
+  const preview = await dryRun({ move: name, place });
   showForm({
     title: `Move policy ${name}?`,
-    intro,
+    intro: previewSummary(preview, name),
     label: "Move",
-    submit: () => putPlace(name, place).then(() => `Moved policy ${name}.`),
+    submit: () => putPlace(name, place, confirmation(preview)).then(() => `Moved policy ${name}.`),
   });
 }
 

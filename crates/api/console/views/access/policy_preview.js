@@ -14,7 +14,7 @@ export const dryRun = (change) => request("policy-changes", { method: "POST", bo
  * @param {Pick<Api.PolicyChangeResult, "findings">} preview
  */
 export const confirmation = ({ findings = [] }) =>
-  query({ widen: findings.some(({ code }) => code === "confinement_lifted") ? "true" : "" });
+  query({ confirm: ["none", ...findings.flatMap(({ code, count }) => count ? `${code}:${count}` : [])].join(",") });
 
 /**
  * @param {Api.PolicyChangeResult} preview

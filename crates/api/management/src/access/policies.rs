@@ -3,6 +3,7 @@
 use crate::{
     call::Call,
     condition,
+    consent::ConsentParameter,
     json_body::{body, with_cause},
 };
 use actix_http::{Request, Response, StatusCode};
@@ -61,7 +62,7 @@ fn object_response(
 #[utoipa::path(
     put,
     path = "/api/v1/policies/{name}",
-    params(("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet"), ("widen" = Option<bool>, Query, description = "confirms that clients that a policy confined get default_policy")),
+    params(("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet"), ConsentParameter),
     request_body = api::GivenPolicy,
     responses((status = 200, description = "replaced", body = api::Policy), (status = 201, description = "created", body = api::Policy)),
 )]
@@ -109,7 +110,7 @@ pub(super) fn reject_dry_run_parameter(request: &Request) -> Result<(), Problem>
 #[utoipa::path(
     delete,
     path = "/api/v1/policies/{name}",
-    params(("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("widen" = Option<bool>, Query, description = "confirms that clients that a policy confined get default_policy")),
+    params(("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ConsentParameter),
     responses((status = 204, description = "success")),
 )]
 pub(crate) async fn delete(call: &Call<'_>, request: &mut Request, name: String) -> Result<Response<Bytes>, Problem> {
@@ -123,7 +124,7 @@ pub(crate) async fn delete(call: &Call<'_>, request: &mut Request, name: String)
 #[utoipa::path(
     put,
     path = "/api/v1/policies/{name}/place",
-    params(("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
+    params(ConsentParameter, ("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
     request_body = api::GivenPlace,
     responses((status = 204, description = "success")),
 )]

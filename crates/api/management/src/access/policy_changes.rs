@@ -8,6 +8,7 @@ use crate::{
     call::Call,
     caller::refusal_problem,
     check::patterns::has_share_prefix,
+    consent::ConsentParameter,
     json_body::{import_body, with_cause},
     node_names::NodeNames,
 };
@@ -24,7 +25,7 @@ const BODY_ERROR: &str = "the body must be {\"set\":[{\"name\":\"…\",\"effect\
 #[utoipa::path(
     post,
     path = "/api/v1/policy-changes",
-    params(("widen" = Option<bool>, Query, description = "confirms that clients that a policy confined get default_policy")),
+    params(ConsentParameter),
     request_body = api::GivenPolicyChange,
     responses(
         (status = 200, description = "success", body = api::PolicyChangeResult),

@@ -4,6 +4,7 @@ use super::policies::policy_error_detail;
 use crate::{
     call::Call,
     caller::refusal_problem,
+    consent::ConsentParameter,
     json_body::{import_body, with_cause},
 };
 use actix_http::{Request, Response, StatusCode};
@@ -22,6 +23,7 @@ const NAME_ERROR: &str = "each policy needs a unique name that starts with the p
 #[utoipa::path(
     post,
     path = "/api/v1/policies",
+    params(ConsentParameter),
     request_body = api::GivenPolicyImport,
     responses((status = 200, description = "success", body = api::ImportedPolicies)),
 )]

@@ -1,7 +1,7 @@
 //! The endpoint that deletes users in batches.
 
 use super::user_changes::user_problem;
-use crate::{call::Call, condition, discarding, json_body::import_body};
+use crate::{call::Call, condition, consent::ConsentParameter, json_body::import_body};
 use actix_http::{Request, Response};
 use bytes::Bytes;
 use rollcall_api_model as api;
@@ -16,7 +16,7 @@ const BODY_ERROR: &str = "the body must be {\"usernames\":[\"…\"]}";
 #[utoipa::path(
     post,
     path = "/api/v1/user-deletions",
-    params(("discard_records" = Option<bool>, Query, description = "confirms that the queued messages of the users' sessions are deleted")),
+    params(ConsentParameter),
     request_body = api::GivenUserDeletion,
     responses((status = 204, description = "success")),
 )]
@@ -32,10 +32,6 @@ pub(crate) async fn delete(call: &Call<'_>, request: &mut Request) -> Result<Res
     }
 
     let change = ManagedChange::DeleteUsers(usernames.into_iter().collect());
-    if let Err(detail) = discarding::ensure_confirmed(call, &change).await {
-        return Ok(discarding::RECORDS_PENDING.response_with_detail(&detail));
-    }
-
     call.submit_change(Condition::Always, change).await?;
     Ok(condition::no_content())
 }

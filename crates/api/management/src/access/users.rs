@@ -1,7 +1,7 @@
 //! Endpoints for users and their roles. Responses never contain passwords or password hashes.
 
 use super::{password_strength, previous_password::overlap_end, user_changes};
-use crate::{call::Call, condition, discarding, json_body::body};
+use crate::{call::Call, condition, consent::ConsentParameter, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model as api;
@@ -135,7 +135,7 @@ pub(crate) async fn set_password(
 #[utoipa::path(
     delete,
     path = "/api/v1/users/{username}",
-    params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("discard_records" = Option<bool>, Query, description = "confirms that the queued messages of the user's sessions are deleted")),
+    params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ConsentParameter),
     responses((status = 204, description = "success")),
 )]
 pub(crate) async fn delete(
@@ -145,10 +145,6 @@ pub(crate) async fn delete(
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
     let change = ManagedChange::DeleteUser { username };
-    if let Err(detail) = discarding::ensure_confirmed(call, &change).await {
-        return Ok(discarding::RECORDS_PENDING.response_with_detail(&detail));
-    }
-
     call.submit_change(only_if, change).await?;
     Ok(condition::no_content())
 }

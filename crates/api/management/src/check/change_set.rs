@@ -3,10 +3,11 @@
 use super::QUOTED_MAX;
 use crate::sso_names;
 use rollcall_cluster::{
-    ApiToken, BlockRule, CertificateState, ClusterState, DeviceCertificate, ManagedChange, Policy, PolicyChange,
-    PolicyImport, PolicyImportResult, PolicySet, ResourceChange, ResourceKey, Resources, RevocationList, Role,
-    UserChange,
+    ApiToken, BlockRule, CertificateState, ClusterState, DeviceCertificate, Effect, ManagedChange, Policy,
+    PolicyChange, PolicyImport, PolicyImportResult, PolicySet, ResourceChange, ResourceKey, Resources, RevocationList,
+    Role, UserChange,
 };
+use rollcall_resources::{ResourceKind as _, SinkKind, SourceKind};
 use rollcall_tls::{ListedCertificates, is_authority_listed};
 use rollcall_types::ClusterTime;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,10 @@ pub(crate) struct ChangeSet {
     pub(super) resources: Versions<Resources>,
     /// The resources that the request writes or deletes, even if they stay the same.
     pub(super) resource_keys: BTreeSet<ResourceKey>,
+    /// True if a deleted sink first gets time to deliver its records.
+    pub(crate) awaits_delivery: bool,
+    /// The policies of an import are a translation, which the caller has not written.
+    is_import: bool,
 }
 
 /// An authority or certificate that becomes or stops being active.
@@ -48,8 +53,19 @@ pub(super) struct TrustChange {
 }
 
 impl ChangeSet {
-    pub(crate) fn deletes_users(&self) -> bool {
-        !self.deleted_users.is_empty()
+    /// Returns true if the change deletes something that can hold messages.
+    pub(crate) fn may_discard(&self) -> bool {
+        let is_deleted = |key: &ResourceKey| {
+            [SinkKind::PATH, SourceKind::PATH].contains(&key.kind.as_str()) && self.resources.after.get(key).is_none()
+        };
+
+        !self.deleted_users.is_empty() || self.resource_keys.iter().any(is_deleted)
+    }
+
+    /// Returns true if taking access away is the purpose of the change of policies.
+    pub(super) fn is_revocation(&self) -> bool {
+        let Some(Versions { before, after }) = &self.policies else { return false };
+        !self.is_import && keeps_allows(&in_effect(before), &in_effect(after))
     }
 
     pub(crate) fn new(state: &ClusterState) -> Self {
@@ -59,7 +75,7 @@ impl ChangeSet {
     }
 
     /// Returns the policies whose clients get the default policy through this change.
-    pub(crate) fn lifted_confinements(&self) -> Vec<&Policy> {
+    pub(super) fn lifted_confinements(&self) -> Vec<&Policy> {
         let policies = self.policies.as_ref().filter(|_| self.has_confinement);
         policies.map(|list| rollcall_cluster::lifted_confinements(&list.before, &list.after)).unwrap_or_default()
     }
@@ -174,6 +190,8 @@ impl ChangeSet {
     }
 
     fn import_policies(&mut self, state: &ClusterState, import: &PolicyImport) {
+        self.is_import = true;
+
         let Ok(plan) = state.plan_policy_import(import) else { return };
         let is_stored = matches!(plan.result, PolicyImportResult::Created | PolicyImportResult::Replaced);
         let mut list = in_effect(state.stored_policies());
@@ -204,6 +222,12 @@ impl ChangeSet {
     }
 }
 
+/// Returns true if the allow policies are only deleted, and neither written nor reordered.
+fn keeps_allows(before: &[Policy], after: &[Policy]) -> bool {
+    let mut stored = before.iter();
+    after.iter().filter(|policy| policy.effect == Effect::Allow).all(|allow| stored.any(|old| old == allow))
+}
+
 fn is_listed(state: &ClusterState, certificate: &DeviceCertificate) -> bool {
     ListedCertificates::new(state).contains(certificate)
 }
@@ -212,4 +236,24 @@ fn is_listed(state: &ClusterState, certificate: &DeviceCertificate) -> bool {
 pub(super) fn in_effect(stored: &[Policy]) -> Vec<Policy> {
     let named = stored.iter().filter(|policy| !policy.name.is_empty()).cloned();
     named.chain(stored.is_empty().then(Policy::default_policy)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_denying_and_deleting_state_a_loss_of_access() {
+        let list = |names: &str| -> Vec<Policy> {
+            let effect = |name: char| if name.is_uppercase() { Effect::Deny } else { Effect::Allow };
+            names
+                .chars()
+                .map(|name| Policy { name: name.into(), effect: effect(name), ..Policy::default_policy() })
+                .collect()
+        };
+
+        for (after, is_stated) in [("Xab", true), ("aYbX", true), ("b", true), ("abcX", false), ("baX", false)] {
+            assert_eq!(keeps_allows(&list("abX"), &list(after)), is_stated, "{after}");
+        }
+    }
 }

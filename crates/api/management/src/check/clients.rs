@@ -1,7 +1,10 @@
 //! Counts the connections, subscriptions and sessions that a change cuts off or deletes.
 
-use super::{ChangeSet, Live, QUOTED_MAX, devices::literal_prefix, not_checked, patterns::BLOCK_RULES, quoted};
-use rollcall_api_model::ChangeFinding;
+use super::{
+    ChangeSet, Live, QUOTED_MAX, devices::literal_prefix, not_checked, patterns::BLOCK_RULES, quoted,
+    resources::uncounted_records,
+};
+use rollcall_api_model::{CLIENTS_AFFECTED, ChangeFinding, RECORDS_DISCARDED};
 use rollcall_cluster::{BlockKind, CompiledBlockRules, ProposedPolicies, Role};
 use rollcall_contracts::{
     Account, ClusterPolicyImpact, PermissionRequest, Role as AccountRole, SessionSearch, SubscriptionSearch,
@@ -34,7 +37,7 @@ impl Tally {
 
     fn disconnected(&self, section: &str, name: &str) -> Option<ChangeFinding> {
         let message = format!("clients that are disconnected: {} ({})", self.count, quoted(&self.examples));
-        (self.count > 0).then(|| ChangeFinding::warning(DISCONNECTED, section, name, message))
+        (self.count > 0).then(|| ChangeFinding::warning(DISCONNECTED, section, name, message).with_count(self.count))
     }
 }
 
@@ -56,8 +59,15 @@ pub(super) async fn of_policies(live: &Live, changes: &ChangeSet) -> (ClusterPol
 
     if !findings.is_empty() {
         let examples = quoted(total.examples.iter().map(ClientId::as_str));
-        let message = format!("affected clients: {} ({examples})", total.clients_affected);
-        findings.push(ChangeFinding::note("clients_affected", POLICIES, "", message));
+        let count = total.clients_affected;
+        findings.push(if changes.is_revocation() {
+            let message = format!("affected clients: {count} ({examples})");
+            ChangeFinding::note(CLIENTS_AFFECTED, POLICIES, "", message).with_count(count)
+        } else {
+            let message =
+                format!("affected clients: {count} ({examples}), of which some lose access that they have now");
+            ChangeFinding::warning(CLIENTS_AFFECTED, POLICIES, "", message).harming(count)
+        });
     }
 
     if total.subscriptions_resumed > 0 {
@@ -99,17 +109,17 @@ pub(super) async fn of_deleted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
     .await;
 
     let mut findings = Vec::new();
-    findings
-        .extend(all_sessions.and(all_clients).is_none().then(|| not_checked(USERS, "", "the clients and sessions")));
+    findings.extend(all_clients.is_none().then(|| not_checked(USERS, "", "the clients")));
+    findings.extend(all_sessions.is_none().then(|| uncounted_records(USERS, only.unwrap_or_default())));
 
     for (name, (Tally { count, examples }, queued)) in sessions {
         let message =
             format!("sessions that are deleted: {count} ({}); their queued messages: {queued}", quoted(examples));
-        findings.push(ChangeFinding::warning("sessions_deleted", USERS, name, message));
+        findings.push(ChangeFinding::warning("sessions_deleted", USERS, name, message).with_count(count));
 
         if queued > 0 {
             let message = format!("the queued messages of its sessions ({queued}) are discarded");
-            findings.push(ChangeFinding::warning(super::resources::RECORDS_DISCARDED, USERS, name, message));
+            findings.push(ChangeFinding::warning(RECORDS_DISCARDED, USERS, name, message).harming(1));
         }
     }
 
@@ -145,8 +155,9 @@ pub(super) async fn of_block_rule(live: &Live, changes: &ChangeSet) -> Vec<Chang
     let incomplete = all.is_none().then(|| not_checked(BLOCK_RULES, &rule.name, "the clients"));
     let message =
         format!("offline clients that cannot connect again: {} ({})", offline.count, quoted(&offline.examples));
-    let locked_out =
-        (offline.count > 0).then(|| ChangeFinding::warning("clients_locked_out", BLOCK_RULES, &rule.name, message));
+    let locked_out = (offline.count > 0).then(|| {
+        ChangeFinding::warning("clients_locked_out", BLOCK_RULES, &rule.name, message).with_count(offline.count)
+    });
     [online.disconnected(BLOCK_RULES, &rule.name), locked_out, incomplete].into_iter().flatten().collect()
 }
 

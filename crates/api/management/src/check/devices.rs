@@ -6,7 +6,7 @@ use super::{
     resources::{about, body_of},
 };
 use futures_util::{StreamExt as _, stream};
-use rollcall_api_model::{ChangeFinding, ResourceWarning};
+use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::ResourceKey;
 use rollcall_contracts::ClientListQuery;
 use rollcall_fleets::{Fleet, Pattern, Selector};
@@ -178,7 +178,7 @@ pub(super) fn literal_prefix(pattern: &str) -> &str {
 }
 
 /// Describes the parts of a fleet's selector that match no device.
-pub(crate) fn of_unmatched(rest: &Selector) -> Vec<ResourceWarning> {
+pub(crate) fn of_unmatched(rest: &Selector) -> Vec<ChangeFinding> {
     let properties = (!rest.properties.is_empty()).then(|| {
         no_devices("properties", "no selected device has an identity with all of these properties".to_owned())
     });
@@ -188,11 +188,11 @@ pub(crate) fn of_unmatched(rest: &Selector) -> Vec<ResourceWarning> {
         .collect()
 }
 
-pub(crate) fn of_missing_member(client_id: &str) -> ResourceWarning {
+pub(crate) fn of_missing_member(client_id: &str) -> ChangeFinding {
     no_devices("client_id", format!("no device of this fleet has the client id {client_id:?}"))
 }
 
-pub(crate) fn of_patterns(field: &str, patterns: &[Pattern]) -> Option<ResourceWarning> {
+pub(crate) fn of_patterns(field: &str, patterns: &[Pattern]) -> Option<ChangeFinding> {
     let quoted: Vec<String> = patterns.iter().map(|pattern| format!("{:?}", pattern.as_str())).collect();
     let message = format!(
         "no device of this fleet matches {}; patterns are case-sensitive, and their only wildcards are * and ?",
@@ -201,6 +201,6 @@ pub(crate) fn of_patterns(field: &str, patterns: &[Pattern]) -> Option<ResourceW
     (!quoted.is_empty()).then(|| no_devices(field, message))
 }
 
-fn no_devices(field: &str, message: String) -> ResourceWarning {
-    ResourceWarning { code: "no_devices".to_owned(), field: field.to_owned(), message }
+fn no_devices(field: &str, message: String) -> ChangeFinding {
+    ChangeFinding::warning("no_devices", "", "", message).in_field(field)
 }

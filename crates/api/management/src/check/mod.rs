@@ -1,7 +1,7 @@
 //! The check of every change: what it opens, cuts off or deletes, and what in it does not match.
 //!
-//! Each request is first reduced to a [`ChangeSet`], so the findings do not depend on the endpoint. The check never
-//! rejects a change. It reports what it could not count in time.
+//! Each request is first reduced to a [`ChangeSet`], so the findings do not depend on the endpoint. A finding says
+//! whether it needs consent. The check also reports what it could not count in time.
 
 mod access;
 mod change_set;
@@ -21,7 +21,6 @@ mod revocations;
 mod revoked_tokens;
 pub(crate) mod unstable_ids;
 mod webhooks;
-pub(crate) mod widening;
 
 pub(crate) use change_set::ChangeSet;
 pub(crate) use webhooks::of_resync;

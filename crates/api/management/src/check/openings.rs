@@ -4,7 +4,7 @@
 //! ahead of a deny policy.
 
 use super::{not_checked, quoted};
-use rollcall_api_model::ChangeFinding;
+use rollcall_api_model::{CONFINEMENT_LIFTED, ChangeFinding};
 use rollcall_cluster::{Action, Effect, Policy, RetainCondition, unreachable_policies};
 use rollcall_manifest::POLICIES;
 use std::collections::HashMap;
@@ -50,8 +50,11 @@ pub(super) fn of(before: &[Policy], after: &[Policy]) -> Vec<ChangeFinding> {
 }
 
 pub(super) fn of_lifted_confinement(old: &Policy) -> ChangeFinding {
-    let message = format!("allowed {}; these clients now get default_policy, which allows every topic", describe(old));
-    ChangeFinding::warning("confinement_lifted", POLICIES, &old.name, message)
+    let message = format!(
+        "allowed {}; these clients now get default_policy, which allows every topic, unless you deny them or remove it",
+        describe(old)
+    );
+    ChangeFinding::warning(CONFINEMENT_LIFTED, POLICIES, &old.name, message).harming(1)
 }
 
 /// Returns the old position of each new policy. Content counts before the name, because an import renumbers its names.

@@ -3,7 +3,7 @@
 use super::{ChangeSet, Live, QUERIES_IN_FLIGHT_MAX, change_set::Versions, not_checked, patterns, quoted};
 use crate::webhook_parts::has_webhook;
 use futures_util::{StreamExt as _, stream};
-use rollcall_api_model::ChangeFinding;
+use rollcall_api_model::{ChangeFinding, RECORDS_DISCARDED};
 use rollcall_cluster::{ResourceKey, Resources};
 use rollcall_resources::{
     AlertRuleKind, DynResourceKind, FleetKind, HistoryKind, ResourceKind as _, ResourceSnapshot, RuleKind, SinkKind,
@@ -13,7 +13,6 @@ use rollcall_resources::{
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-pub(crate) const RECORDS_DISCARDED: &str = "records_discarded";
 /// A connected sink with less lag is expected to deliver its records once its rules are gone.
 const LAG_MS_MAX: u64 = 10_000;
 /// These select clients, except in sinks and sources.
@@ -96,10 +95,7 @@ async fn of_deletion(live: &Live, changes: &ChangeSet, key: &ResourceKey, body: 
         HistoryKind::PATH => {
             return Some(about(key, "history_deleted", "turning the history off deletes its messages and connections"));
         }
-        SinkKind::PATH | SourceKind::PATH => {
-            let backlog = live.query(backlog(&*live.deps.integration, &key.kind, &key.name)).await;
-            (RECORDS_DISCARDED, "its undelivered records", "are discarded", backlog.map(|backlog| backlog.records))
-        }
+        SinkKind::PATH | SourceKind::PATH => return of_backlog(live, changes, key).await,
         FleetKind::PATH => {
             let counts = live.query(live.deps.fleets.summary(&key.name)).await.and_then(|fleet| fleet.counts);
             let fate = "are forgotten when their records expire, unless another fleet has them";
@@ -131,6 +127,24 @@ async fn of_deletion(live: &Live, changes: &ChangeSet, key: &ResourceKey, body: 
         Some(count) => Some(about(key, code, format!("{what} ({count}) {fate}"))),
         None => Some(not_checked(&key.kind, &key.name, what)),
     }
+}
+
+/// The count of the finding is that of the backlogs, because a backlog keeps growing after its preview.
+async fn of_backlog(live: &Live, changes: &ChangeSet, key: &ResourceKey) -> Option<ChangeFinding> {
+    let Some(Backlog { records, is_draining, .. }) =
+        live.query(backlog(&*live.deps.integration, &key.kind, &key.name)).await
+    else {
+        return Some(uncounted_records(&key.kind, &key.name));
+    };
+
+    let is_delivered = records == 0 || (changes.awaits_delivery && is_draining);
+    let message = format!("its undelivered records ({records}) are discarded");
+    (!is_delivered).then(|| about(key, RECORDS_DISCARDED, message).harming(1))
+}
+
+pub(super) fn uncounted_records(section: &str, name: &str) -> ChangeFinding {
+    let message = "the undelivered messages could not be counted in time, and any that exist are discarded";
+    ChangeFinding::warning(RECORDS_DISCARDED, section, name, message).harming(1)
 }
 
 #[derive(Default)]

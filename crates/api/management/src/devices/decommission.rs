@@ -5,13 +5,8 @@ use super::{
     plan::{Plan, UserFate},
 };
 use crate::{
-    call::Call,
-    check::Report,
-    clients::path_client_id,
-    consent::{Consent, ConsentParameter},
-    detailed_problem::DetailedProblem,
-    diagnosis::removed_user,
-    fleets::retire::retry,
+    call::Call, check::Report, clients::path_client_id, consent::ConsentParameter, detailed_problem::DetailedProblem,
+    diagnosis::removed_user, fleets::retire::retry,
 };
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
@@ -35,7 +30,7 @@ pub(crate) async fn delete(call: &Call<'_>, text: &str) -> Result<Response<Bytes
     let client_id = path_client_id(call, text)?;
     let plan = retry(call, || make_plan(call, &client_id)).await?;
     let findings = plan.findings(client_id.as_str());
-    Consent::of_request(call)?.spend(&findings)?;
+    call.review.spend(&findings)?;
 
     if call.review.is_dry_run() {
         call.review.set_report(Report { findings: findings.clone(), ..Report::default() });

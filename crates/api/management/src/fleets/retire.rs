@@ -1,13 +1,8 @@
 //! The endpoint that retires devices.
 
 use crate::{
-    call::Call,
-    check::Report,
-    clients::path_client_id,
-    condition,
-    consent::{Consent, ConsentParameter},
-    detailed_problem::DetailedProblem,
-    json_body,
+    call::Call, check::Report, clients::path_client_id, condition, consent::ConsentParameter,
+    detailed_problem::DetailedProblem, json_body,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -56,7 +51,7 @@ pub(crate) async fn post(
             .with_count(selected),
     ];
 
-    Consent::of_request(call)?.spend(&findings)?;
+    call.review.spend(&findings)?;
     if call.review.is_dry_run() {
         call.review.set_report(Report { findings, ..Report::default() });
         return Ok(condition::no_content());

@@ -8,7 +8,7 @@ use crate::{
         unstable_ids,
     },
 };
-use rollcall_api_model::ResourceWarning;
+use rollcall_api_model::ChangeFinding;
 use rollcall_fleets::{Pattern, Selector};
 use rollcall_types::ClientId;
 use serde_json::{Map, Value};
@@ -18,7 +18,7 @@ use std::time::Duration;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// `is_written` is true if this request has stored the fleet, and so has already checked its client ids.
-pub(crate) async fn of_fleet(call: &Call<'_>, name: &str, is_written: bool) -> Vec<ResourceWarning> {
+pub(crate) async fn of_fleet(call: &Call<'_>, name: &str, is_written: bool) -> Vec<ChangeFinding> {
     let mut warnings = of_client_ids(call, name, is_written).await;
     match unmatched(call, name, None).await {
         Some(rest) => warnings.extend(of_unmatched(&rest)),
@@ -30,7 +30,7 @@ pub(crate) async fn of_fleet(call: &Call<'_>, name: &str, is_written: bool) -> V
     warnings
 }
 
-async fn of_client_ids(call: &Call<'_>, name: &str, is_written: bool) -> Vec<ResourceWarning> {
+async fn of_client_ids(call: &Call<'_>, name: &str, is_written: bool) -> Vec<ChangeFinding> {
     // The warnings name clients that are not members.
     if call.restriction().fleets.is_some() {
         return Vec::new();
@@ -42,7 +42,7 @@ async fn of_client_ids(call: &Call<'_>, name: &str, is_written: bool) -> Vec<Res
     let mut warnings = Vec::new();
     for finding in findings {
         if unstable_ids::CODES.contains(&finding.code.as_str()) {
-            warnings.push(ResourceWarning { code: finding.code, field: "fleet".to_owned(), message: finding.message });
+            warnings.push(finding.in_field("fleet"));
         } else if !is_written {
             warnings.push(not_checked("fleet"));
         }
@@ -51,7 +51,7 @@ async fn of_client_ids(call: &Call<'_>, name: &str, is_written: bool) -> Vec<Res
     warnings
 }
 
-pub(crate) async fn of_mute(call: &Call<'_>, mute: &Map<String, Value>) -> Option<ResourceWarning> {
+pub(crate) async fn of_mute(call: &Call<'_>, mute: &Map<String, Value>) -> Option<ChangeFinding> {
     let [fleet, client_id, pattern] =
         ["fleet", "client_id", "client_id_pattern"].map(|field| mute.get(field).and_then(Value::as_str));
     let fleet = fleet?;
@@ -72,9 +72,9 @@ async fn has_member(call: &Call<'_>, fleet: &str, client_id: &str) -> Option<boo
     Some(found.fleets.iter().any(|name| name == fleet))
 }
 
-fn not_checked(kind: &str) -> ResourceWarning {
+fn not_checked(kind: &str) -> ChangeFinding {
     let message = format!("it could not be checked against the devices yet; show the {kind} again in a moment");
-    ResourceWarning { code: "not_checked".to_owned(), field: kind.to_owned(), message }
+    ChangeFinding::warning(check::NOT_CHECKED, "", "", message).in_field(kind)
 }
 
 async fn unmatched(call: &Call<'_>, name: &str, selector: Option<Selector>) -> Option<Selector> {

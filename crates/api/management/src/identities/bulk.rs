@@ -7,13 +7,7 @@ use super::{
     json::{into_change, new_client_id, with_keys},
     plan,
 };
-use crate::{
-    call::Call,
-    check::Report,
-    consent::{Consent, ConsentParameter},
-    detailed_problem::DetailedProblem,
-    download,
-};
+use crate::{call::Call, check::Report, consent::ConsentParameter, detailed_problem::DetailedProblem, download};
 use actix_http::{Payload, Request, Response, StatusCode};
 use actix_web::rt::time::timeout;
 use bytes::Bytes;
@@ -51,8 +45,6 @@ pub(super) struct Import<'a> {
     batch: Vec<(ClientId, IdentityChange)>,
     batch_bytes: usize,
     line_number: u64,
-    /// What the following batches may still do.
-    pub(super) consent: Consent,
     tally: Tally,
 }
 
@@ -65,7 +57,7 @@ pub(super) struct Import<'a> {
     responses((status = 200, description = "success", body = api::Imported)),
 )]
 pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let mut import = Import::new(call, request)?;
+    let mut import = Import::new(call, request);
     let mut payload = request.take_payload();
 
     let Err(problem) = import.run(&mut payload).await else {
@@ -88,17 +80,16 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
 }
 
 impl<'a> Import<'a> {
-    pub(super) fn new(call: &'a Call<'a>, request: &Request) -> Result<Self, Problem> {
-        Ok(Import {
+    pub(super) fn new(call: &'a Call<'a>, request: &Request) -> Self {
+        Import {
             call,
             reader: call.transfer_reader(request),
             totals: api::Imported::default(),
             batch: Vec::new(),
             batch_bytes: 0,
             line_number: 0,
-            consent: Consent::of_request(call)?,
             tally: Tally::default(),
-        })
+        }
     }
 
     /// Commits changes that the caller has read and audited.
@@ -164,7 +155,7 @@ impl<'a> Import<'a> {
         let conflict = planned.drain(valid..).next().and_then(|planned| planned.conflict);
         batch.truncate(valid);
 
-        self.consent.spend(&plan::findings(&batch, &planned))?;
+        self.call.review.spend(&plan::findings(&batch, &planned))?;
         for ((client_id, _), planned) in batch.iter().zip(&planned) {
             self.tally.add(client_id, &planned.effects);
         }

@@ -8,14 +8,8 @@ mod plan;
 pub(super) mod sheet;
 
 use crate::{
-    call::Call,
-    check::Report,
-    clients::path_client_id,
-    condition,
-    consent::{Consent, ConsentParameter},
-    detailed_problem::DetailedProblem,
-    device_leftovers,
-    json_body::body,
+    call::Call, check::Report, clients::path_client_id, condition, consent::ConsentParameter,
+    detailed_problem::DetailedProblem, device_leftovers, json_body::body,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -147,10 +141,19 @@ pub(super) async fn put(
     let invalid = |problem| DetailedProblem::new(INVALID, problem);
     let client_id = new_client_id(text, call.worker.client_id_bytes_max).map_err(invalid)?;
     let only_if = precondition(call, &client_id, &condition).await?;
-    let update = into_change(given, only_if, KeyUpdate::Set).map_err(invalid)?;
+
+    // An absent key is random too, so writing it again would count as a change.
+    let deletes_keys = given.keyless == Some(true)
+        && call
+            .in_runtime(call.deps.identities.get(&client_id))
+            .await
+            .map_err(Problem::from)?
+            .is_some_and(|it| it.has_keys());
+    let keyless = if deletes_keys { KeyUpdate::Set } else { KeyUpdate::Initial };
+    let update = into_change(given, only_if, keyless).map_err(invalid)?;
 
     let findings = plan_one(call, (client_id.clone(), update.clone())).await?;
-    Consent::of_request(call)?.spend(&findings).map_err(|problem| problem.followed_by("nothing was changed"))?;
+    call.review.spend(&findings).map_err(|problem| problem.followed_by("nothing was changed"))?;
     if call.review.is_dry_run() {
         call.review.set_report(Report { findings, ..Report::default() });
         return Ok(condition::no_content());
@@ -198,8 +201,8 @@ async fn plan_one(
             return Err(DetailedProblem::new(INVALID, conflict));
         }
 
-        // The request itself says these.
-        planned.effects.retain(|effect| !matches!(effect, Effect::Disabled | Effect::Created | Effect::Updated));
+        // The request itself says this.
+        planned.effects.retain(|effect| *effect != Effect::Disabled);
     }
 
     Ok(plan::findings(&changes, &planned))

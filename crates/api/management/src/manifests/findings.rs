@@ -2,45 +2,25 @@
 
 use crate::{
     call::Call,
-    check::{self, ChangeSet, lockout, resources::RECORDS_DISCARDED},
+    check::{ChangeSet, lockout},
 };
-use rollcall_api_model::{ChangeAction, ChangeFinding, GivenManifest};
+use rollcall_api_model::{ChangeAction, GivenManifest, RECORDS_DISCARDED};
 use rollcall_cluster::{ClusterState, ResourceKey, Role};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_manifest::{POLICIES, Plan, USERS, finding};
 use serde::Deserialize as _;
-use std::time::Duration;
 
 pub(super) async fn check(
     call: &Call<'_>,
-    plan: &mut Plan,
+    plan: &Plan,
     given: &GivenManifest,
-    timeout: Duration,
+    is_preview: bool,
 ) -> Result<(), Problem> {
     // Findings relate entries to each other, so they would be wrong while some are invalid.
     if plan.report.errors.is_empty() {
-        let changes = call.read_state(|state| change_set(state, plan, given))?;
-        let deletes_users = changes.deletes_users();
-        let mut report = check::run(call.worker, changes, timeout).await;
-
-        // Otherwise a sink is deleted only after it has delivered its records, and a user with queues is not deleted.
-        let unconfirmed = report.findings.extract_if(.., |one| !given.discard_records && one.code == RECORDS_DISCARDED);
-        for ChangeFinding { section, name, message, .. } in unconfirmed.filter(|one| one.section == USERS) {
-            plan.report.errors.push(finding(
-                &section,
-                &name,
-                "",
-                format!("{message}; to allow that, add --discard-records"),
-            ));
-        }
-
-        let is_unchecked = |one: &ChangeFinding| one.code == check::NOT_CHECKED && ["", USERS].contains(&&*one.section);
-        if deletes_users && !given.discard_records && report.findings.iter().any(is_unchecked) {
-            let message = "the queues of the users to remove could not be counted; retry, or add --discard-records";
-            plan.report.errors.push(finding(USERS, "", "", message));
-        }
-
-        call.review.set_report(report);
+        let mut changes = call.read_state(|state| change_set(state, plan, given))?;
+        changes.awaits_delivery = !call.review.consent().accepts(RECORDS_DISCARDED);
+        call.review.check_all(changes, is_preview).await;
     }
 
     Ok(())

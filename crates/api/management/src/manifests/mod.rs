@@ -6,6 +6,5 @@
 pub(crate) mod context;
 mod findings;
 mod planning;
-mod records;
 pub(crate) mod settings;
 pub(crate) mod users;

@@ -1,12 +1,9 @@
 //! Computes a plan from the current state, and audits and limits its comparisons of secrets.
 
-use super::{
-    context::{BUSY, catch_up, offload, read_body},
-    records,
-};
+use super::context::{BUSY, catch_up, offload, read_body};
 use crate::{alert_webhooks, call::Call, detailed_problem::DetailedProblem, sso_names, webhook_parts};
 use actix_http::Request;
-use rollcall_api_model::GivenManifest;
+use rollcall_api_model::{GivenManifest, RECORDS_DISCARDED};
 use rollcall_cluster::{AuditAction, ResourceChange, Resources};
 use rollcall_contracts::AccountOrigin;
 use rollcall_http_gateway::error_response::Problem;
@@ -33,6 +30,7 @@ pub(super) fn snapshot(call: &Call<'_>) -> Result<Snapshot, Problem> {
 
 pub(super) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<(Plan, GivenManifest), DetailedProblem> {
     let given: GivenManifest = read_body(call, request).await?;
+    call.review.accept(RECORDS_DISCARDED, given.discard_records);
     catch_up(call).await?;
 
     let (mut plan, given) = compute(call, given).await?;
@@ -49,10 +47,6 @@ pub(super) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<(Plan
 
     let nodes = call.read_state(|state| state.members().len())?;
     reject_invalid_limits(&call.deps.limits, nodes, &mut plan);
-
-    if !given.discard_records {
-        records::reject_stuck(call, &mut plan.report).await?;
-    }
 
     Ok((plan, given))
 }

@@ -2,19 +2,16 @@
 
 use super::{
     context::{catch_up, commit, concurrent_change, offload},
-    findings, planning, records,
+    findings, planning,
 };
 use crate::{
-    call::Call,
-    check::{DRY_RUN_TIMEOUT, WRITE_TIMEOUT},
-    condition,
-    detailed_problem::DetailedProblem,
-    resources::problems::CHANGE_PENDING,
+    call::Call, condition, consent::ConsentParameter, detailed_problem::DetailedProblem,
+    resources::problems::CHANGE_PENDING, undelivered,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use rollcall_api_model::{self as api, ChangeAction, ChangeTarget, ManifestFinding};
+use rollcall_api_model::{self as api, ChangeAction, ChangeFinding, ChangeTarget};
 use rollcall_cluster::{Condition, ManagedChange};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_manifest::{POLICIES, Plan, USERS};
@@ -50,9 +47,9 @@ pub(crate) async fn export(call: &Call<'_>) -> Result<Response<Bytes>, DetailedP
 pub(crate) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
     let (mut plan, given) = planning::plan(call, request).await?;
     findings::reject_lockout(call, &mut plan, &given)?;
-    findings::check(call, &mut plan, &given, DRY_RUN_TIMEOUT).await?;
+    findings::check(call, &plan, &given, true).await?;
     let mut report = api::ManifestPlan { findings: call.review.findings().to_vec(), ..plan.report };
-    report.warnings.extend(report.findings.iter().filter(|one| one.is_warning()).cloned().map(ManifestFinding::from));
+    report.warnings.extend(report.findings.iter().filter(|one| one.is_warning()).cloned());
     Ok(json(StatusCode::OK, &report))
 }
 
@@ -60,13 +57,16 @@ pub(crate) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<Respo
 #[utoipa::path(
     post,
     path = "/api/v1/manifest/settings",
+    params(ConsentParameter),
     request_body = api::GivenManifest,
     responses((status = 204, description = "success")),
 )]
 pub(crate) async fn apply(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
-    let (mut plan, given) = planning::plan(call, request).await?;
-    findings::check(call, &mut plan, &given, WRITE_TIMEOUT).await?;
+    let (plan, given) = planning::plan(call, request).await?;
+    findings::check(call, &plan, &given, false).await?;
     ensure_as_planned(&plan.report, &given.planned)?;
+    call.review.spend(call.review.findings()).map_err(|it| it.followed_by("this request changed nothing"))?;
+
     let Plan { report, policies, batches, sink_removal, .. } = plan;
     let integration = &call.deps.integration;
     let updated = targets(&report, ChangeAction::Update).filter(|target| target.section == SinkKind::PATH);
@@ -83,9 +83,9 @@ pub(crate) async fn apply(call: &Call<'_>, request: &mut Request) -> Result<Resp
     }
 
     if !sink_removal.0.is_empty() {
-        if !given.discard_records {
+        if !call.review.consent().accepts(api::RECORDS_DISCARDED) {
             let sinks = targets(&report, ChangeAction::Delete).filter(|target| target.section == SinkKind::PATH);
-            records::await_delivery(call, &sinks.collect::<Vec<_>>()).await?;
+            undelivered::await_delivery(call, &sinks.map(|sink| sink.name.as_str()).collect::<Vec<_>>()).await?;
         }
         commit(call, Condition::Always, ManagedChange::ChangeResources(sink_removal)).await?;
     }
@@ -100,7 +100,7 @@ fn targets(report: &api::ManifestPlan, action: ChangeAction) -> impl Iterator<It
 }
 
 fn ensure_as_planned(report: &api::ManifestPlan, planned: &[ChangeTarget]) -> Result<(), DetailedProblem> {
-    if let Some(ManifestFinding { section, name, message, .. }) = report.errors.first() {
+    if let Some(ChangeFinding { section, name, message, .. }) = report.errors.first() {
         return Err(DetailedProblem::new(INVALID_MANIFEST, format!("{section} {name:?}: {message}")));
     }
 

@@ -8,6 +8,7 @@ use crate::{
     },
     call::Call,
     condition,
+    consent::ConsentParameter,
     detailed_problem::DetailedProblem,
     sso_names::reject_reserved,
 };
@@ -101,6 +102,7 @@ async fn audit_comparison(call: &Call<'_>, names: &[&str]) -> Result<(), Problem
 #[utoipa::path(
     post,
     path = "/api/v1/manifest/users",
+    params(ConsentParameter),
     request_body = api::GivenUserChanges,
     responses((status = 204, description = "success")),
 )]

@@ -13,17 +13,15 @@ use crate::{
     call::Call,
     condition,
     detailed_problem::DetailedProblem,
-    discarding,
     fleets::{self, mute_expiry},
+    undelivered::await_last_records,
 };
 use actix_http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use operations::ResourceOperations;
 use rollcall_api_model::{ResourceKindInfo, ResourceKinds, Resources};
-use rollcall_cluster::{ManagedChange, ResourceKey};
 use rollcall_contracts::Role;
 use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, request::body, response::json};
-use rollcall_resources::SourceKind;
 use rollcall_resources::{
     AlertMuteKind, AlertRuleKind, DynResourceKind, FleetKind, RESOURCE_KINDS, ResourceKind as _, SinkKind,
 };
@@ -128,11 +126,8 @@ async fn handle(
                 mute_expiry::delete_expired(call).await?;
             }
 
-            if [SinkKind::PATH, SourceKind::PATH].contains(&kind.path) && call.caller.account().role >= kind.write_role
-            {
-                discarding::ensure_confirmed(call, &ManagedChange::DeleteResource(ResourceKey::new(kind.path, name)))
-                    .await
-                    .map_err(|detail| DetailedProblem::new(discarding::RECORDS_PENDING, detail))?;
+            if kind.path == SinkKind::PATH && call.caller.account().role >= kind.write_role {
+                await_last_records(call, name).await;
             }
 
             let future = pin!(operations.delete(name, condition::from_request(request)?));

@@ -1,9 +1,11 @@
 //! Generates the OpenAPI paths and schemas of a kind of resource.
 
+use crate::consent::ConsentParameter;
 use crate::path::PREFIX;
 use rollcall_http_gateway::response::JSON;
 use rollcall_resources::{DynResourceKind, RESOURCE_NAME_CHARS_MAX, ResourceKind as _, SinkKind, SourceKind};
 use serde_json::{Map, Value, json};
+use utoipa::IntoParams as _;
 use utoipa::openapi::{
     Content, ObjectBuilder, OpenApi, Ref, RefOr, Required, Response, ResponseBuilder, Schema,
     path::{HttpMethod, OperationBuilder, Parameter, ParameterBuilder, ParameterIn},
@@ -44,12 +46,7 @@ pub(crate) fn describe(document: &mut OpenApi, kind: &DynResourceKind) {
         .parameter(if_match())
         .response("204", Response::new("success"));
     if [SinkKind::PATH, SourceKind::PATH].contains(path) {
-        let confirmation = ParameterBuilder::new()
-            .name("discard_records")
-            .parameter_in(ParameterIn::Query)
-            .description(Some("confirms that its undelivered records and dead letters are deleted"))
-            .schema(Some(verbatim(json!({"type": "boolean"}))));
-        delete = delete.parameter(confirmation);
+        delete = delete.parameters(Some(ConsentParameter::into_params(|| None)));
     }
 
     for (method, operation) in [(HttpMethod::Get, get), (HttpMethod::Put, put), (HttpMethod::Delete, delete)] {
@@ -72,7 +69,7 @@ fn resource_schema(kind: &DynResourceKind) -> Value {
 
         let warnings = json!({
             "description": "Absent if there are none. Ignored in a request.",
-            "type": "array", "readOnly": true, "items": {"$ref": "#/components/schemas/ResourceWarning"},
+            "type": "array", "readOnly": true, "items": {"$ref": "#/components/schemas/ChangeFinding"},
         });
         properties.insert("warnings".to_owned(), warnings);
     }

@@ -1,7 +1,7 @@
 //! Calls the handlers of `/api/v1` on behalf of an access key.
 
 use super::error::{ApiError, CONFLICT};
-use crate::{call::Call, json_body::problem_response, path::PREFIX, review::Review, routes};
+use crate::{call::Call, consent, json_body::problem_response, path::PREFIX, review::Review, routes};
 use actix_http::{
     Method, Request,
     body::MessageBody as _,
@@ -120,16 +120,21 @@ impl<'a> Context<'a> {
         let (route, parameters) = routes::find(&method, request.path())?;
         route.authorize(self.call.caller.account(), &parameters)?;
 
+        // No action has a way to confirm, and the policies that it writes are its purpose.
+        let consent = consent::from_query(request.uri().query())?.accepting(api::CLIENTS_AFFECTED, true);
         let call = Call {
             caller: self.call.caller.clone(),
             access: RouteAccess::new(self.call.deps, route),
             query: request.uri().query().map(str::to_owned),
-            review: Review::new(self.call.worker),
+            review: Review::new(self.call.worker, consent),
             ..self.call
         };
 
         let response = (route.handler)(&call, &mut request, parameters).await;
-        let response = response.unwrap_or_else(|problem| into_buffered(problem_response(&request, problem)));
+        let response = match call.review.take_rejection() {
+            Some(rejection) => into_buffered(rejection.response()),
+            None => response.unwrap_or_else(|problem| into_buffered(problem_response(&request, problem))),
+        };
         let status = response.status();
 
         // No action uses a route that streams its response.

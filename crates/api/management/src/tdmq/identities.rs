@@ -66,7 +66,7 @@ fn show(context: &Context<'_>, identity: &api::DeviceIdentity) -> Value {
 
 pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     // Reserving the client id is the action's purpose.
-    let path = format!("{}?confirm=client_id_reserved:1", path(parameters)?);
+    let path = format!("{}?confirm=devices_created:1,client_id_reserved:1", path(parameters)?);
     context.create(Method::PUT, &path, &body(parameters)?, ALREADY_EXISTS).await.map(|_| json!({}))
 }
 

@@ -88,7 +88,7 @@ async fn run(thread: &WorkerThread, request: &mut Request) -> ActionResult {
         access: RouteAccess::new(&worker.deps, &Role::Admin),
         received_at: tokio::time::Instant::now(),
         query: None,
-        review: Review::new(worker),
+        review: Review::new(worker, rollcall_api_model::Consent::default()),
     })?;
 
     actions::run(&context, action, Parameters::parse(&body)?).await

@@ -10,7 +10,7 @@ use crate::{
     secrets::LITERAL_SECRET,
     toml_text::key,
 };
-use rollcall_api_model::{Manifest, ManifestEntry, ManifestFinding};
+use rollcall_api_model::{ChangeFinding, Manifest, ManifestEntry};
 use rollcall_text_files::{is_spreadsheet_damage, secret_warning};
 use serde_json::Value;
 use std::{collections::BTreeMap, rc::Rc};
@@ -116,8 +116,8 @@ impl Input {
 
     /// Formats a finding with its file and line, and without the values of references.
     #[must_use]
-    pub fn describe(&self, finding: &ManifestFinding) -> String {
-        let ManifestFinding { section, name, field, .. } = finding;
+    pub fn describe(&self, finding: &ChangeFinding) -> String {
+        let ChangeFinding { section, name, field, .. } = finding;
         let location = self.origin_of(finding).map(|(file, origin)| format!("{file}:{}", line_of(origin, field)));
         let mut parts =
             vec![location.unwrap_or_default(), label(section, name), field.clone(), self.masked_message(finding)];
@@ -127,8 +127,8 @@ impl Input {
 
     /// Returns the message of a finding without the values of references.
     #[must_use]
-    pub fn masked_message(&self, finding: &ManifestFinding) -> String {
-        let ManifestFinding { section, field, .. } = finding;
+    pub fn masked_message(&self, finding: &ChangeFinding) -> String {
+        let ChangeFinding { section, field, .. } = finding;
         let mut message = finding.message.clone();
 
         // A plan never sees a password, and masking a word of its message would reveal one.
@@ -148,7 +148,7 @@ impl Input {
         message
     }
 
-    fn origin_of(&self, ManifestFinding { section, name, .. }: &ManifestFinding) -> Option<&(Rc<str>, Origin)> {
+    fn origin_of(&self, ChangeFinding { section, name, .. }: &ChangeFinding) -> Option<&(Rc<str>, Origin)> {
         [Some(name.clone()), None].into_iter().find_map(|name| self.origins.get(&(section.clone(), name)))
     }
 }

@@ -8,19 +8,14 @@ use crate::{
     fields::POLICIES,
     snapshot::{Snapshot, policy_fields, target},
 };
-use rollcall_api_model::{GivenPolicy, ManifestEntry, ManifestPlan};
-use rollcall_cluster::{
-    MOSQUITTO_VARIABLE_HINT, POLICIES_MAX_FORMAT_7, Policy, PolicyError, PolicySet, lifted_confinements,
-};
+use rollcall_api_model::{ChangeFinding, GivenPolicy, ManifestEntry, ManifestPlan};
+use rollcall_cluster::{MOSQUITTO_VARIABLE_HINT, POLICIES_MAX_FORMAT_7, Policy, PolicyError, PolicySet};
 use rollcall_resources::{InvalidResource, decode_json};
-use rollcall_types::formats;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The list is one log entry. This is its size as JSON.
 const LIST_BYTES_MAX: usize = 4 << 20;
-const WIDENING_ERROR: &str = "its clients would get default_policy, which allows every topic; deny them, prune \
-    default_policy too, or first run `rollcall policies set` or `remove` with --widen";
 
 /// Returns the new list if it differs from the stored one.
 pub(super) fn plan(snapshot: &Snapshot, section: &Section<'_>, report: &mut ManifestPlan) -> Option<Vec<Policy>> {
@@ -45,11 +40,6 @@ pub(super) fn plan(snapshot: &Snapshot, section: &Section<'_>, report: &mut Mani
 
     if json!(list).to_string().len() > LIST_BYTES_MAX {
         report.errors.push(finding(POLICIES, "", "", format!("the list is larger than {LIST_BYTES_MAX} bytes")));
-    }
-
-    if snapshot.format >= formats::CONFINING_POLICIES {
-        let lifted = lifted_confinements(&snapshot.policies, &list);
-        report.errors.extend(lifted.iter().map(|policy| finding(POLICIES, &policy.name, "", WIDENING_ERROR)));
     }
 
     describe(snapshot, &list, section, report);
@@ -94,7 +84,7 @@ fn warn_of_unlisted_default(list: &[Policy], section: &Section<'_>, report: &mut
     let default = Policy::default_policy();
     if !section.lists(&default.name) && list.contains(&default) {
         let message = "it is not in the file, but stays and allows every topic to clients that no allow policy names; --prune deletes it";
-        report.warnings.push(finding(POLICIES, &default.name, "", message));
+        report.warnings.push(ChangeFinding::warning("allows_all_topics", POLICIES, &default.name, message));
     }
 }
 

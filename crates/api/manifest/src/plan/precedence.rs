@@ -1,8 +1,7 @@
 //! Warns where the last change decides between overlapping resources, and the file's order says otherwise.
 
-use super::report::finding;
 use crate::{export::ORDERED_KINDS, fields::Fields};
-use rollcall_api_model::{GivenManifest, ManifestPlan};
+use rollcall_api_model::{ChangeFinding, GivenManifest, ManifestPlan};
 use rollcall_cluster::{ResourceKey, Resources};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -21,7 +20,7 @@ pub(super) fn warn(given: &GivenManifest, result: &Resources, report: &mut Manif
                      same result in a new cluster",
                     winner.1
                 );
-                report.warnings.push(finding(&entry.section, &entry.name, "", message));
+                report.warnings.push(ChangeFinding::warning("unreachable", &entry.section, &entry.name, message));
             }
         }
     }

@@ -4,7 +4,7 @@ use crate::{
     fields::{Fields, Leaves, as_placeholder, is_within, leaves},
     toml_text::{dotted_key, inline},
 };
-use rollcall_api_model::{ChangeAction, ChangeTarget, FieldChange, ManifestChange, ManifestEntry, ManifestFinding};
+use rollcall_api_model::{ChangeAction, ChangeFinding, ChangeTarget, FieldChange, ManifestChange, ManifestEntry};
 use rollcall_resources::InvalidResource;
 use serde_json::Value;
 use std::{collections::BTreeSet, fmt::Display};
@@ -12,15 +12,15 @@ use std::{collections::BTreeSet, fmt::Display};
 pub(crate) const SECRET: &str = "(secret)";
 
 #[must_use]
-pub fn finding(section: &str, name: &str, field: &str, message: impl Display) -> ManifestFinding {
-    ManifestFinding { section: section.into(), name: name.into(), field: field.into(), message: message.to_string() }
+pub fn finding(section: &str, name: &str, field: &str, message: impl Display) -> ChangeFinding {
+    ChangeFinding::error(section, name, message.to_string()).in_field(field)
 }
 
-pub(super) fn invalid(entry: &ManifestEntry, error: InvalidResource) -> ManifestFinding {
+pub(super) fn invalid(entry: &ManifestEntry, error: InvalidResource) -> ChangeFinding {
     finding(&entry.section, &entry.name, &error.field, error.problem)
 }
 
-pub(super) fn over_limit(section: &str, count: usize, limit: usize) -> Option<ManifestFinding> {
+pub(super) fn over_limit(section: &str, count: usize, limit: usize) -> Option<ChangeFinding> {
     (count > limit)
         .then(|| finding(section, "", "", format!("the cluster would have {count}, but the limit is {limit}")))
 }

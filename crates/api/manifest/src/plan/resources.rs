@@ -10,7 +10,7 @@ use crate::{
     secrets,
     snapshot::{Snapshot, mute_end, parse_body, target},
 };
-use rollcall_api_model::{GivenManifest, ManifestEntry, ManifestPlan};
+use rollcall_api_model::{ChangeFinding, GivenManifest, ManifestEntry, ManifestPlan};
 use rollcall_cluster::{RESOURCE_USES_MAX, ResourceChange, ResourceContent, ResourceKey, ResourcePut, Resources};
 use rollcall_resources::{
     AlertMuteKind, DynResourceKind, InvalidResource, RESOURCE_KINDS, ResourceKind as _, validate_resource_name,
@@ -85,13 +85,17 @@ impl<'a> Planner<'a> {
             && let Some(fields) = secrets::assume_unchanged(kind, &parse_body(&content.body), stored)
         {
             content = self.validate(kind, name, fields).map_err(|error| vec![error])?;
-            self.report
-                .warnings
-                .extend((!entry.references.is_empty()).then(|| finding(kind.path, name, "", UNCOMPARED)));
+            self.report.warnings.extend(
+                (!entry.references.is_empty())
+                    .then(|| ChangeFinding::warning("not_checked", kind.path, name, UNCOMPARED)),
+            );
         }
 
         if stored.is_none() && end_of(kind.path, &content).is_some_and(|end| end <= snapshot.now_ms) {
-            self.report.warnings.push(finding(kind.path, name, "expires_at", "skipped, because it has expired"));
+            self.report.warnings.push(
+                ChangeFinding::warning("entry_skipped", kind.path, name, "skipped, because it has expired")
+                    .in_field("expires_at"),
+            );
             return Ok(());
         }
 

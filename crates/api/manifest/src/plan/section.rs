@@ -5,7 +5,7 @@ use crate::{
     export::sections,
     fields::{POLICIES, USERS},
 };
-use rollcall_api_model::{GivenManifest, ManifestEntry, ManifestPlan};
+use rollcall_api_model::{ChangeFinding, GivenManifest, ManifestEntry, ManifestPlan};
 use std::collections::BTreeSet;
 
 pub(super) struct Section<'m> {
@@ -51,7 +51,12 @@ fn report_missing(given: &GivenManifest, name: &str, stored: usize, report: &mut
     let empty = match name {
         // An administrator always stays, so this section never loses its last entry.
         USERS => {
-            return report.warnings.push(finding(name, "", "", "not pruned, because the file has no such section"));
+            return report.warnings.push(ChangeFinding::warning(
+                "entry_skipped",
+                name,
+                "",
+                "not pruned, because the file has no such section",
+            ));
         }
         POLICIES => format!("`{name} = []` as the first line"),
         _ => format!("an empty [{name}]"),

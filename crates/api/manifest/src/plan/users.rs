@@ -8,7 +8,7 @@ use crate::{
     fields::{PASSWORD, ROLE, USERS, object},
     snapshot::{Snapshot, target},
 };
-use rollcall_api_model::{ManifestEntry, ManifestPlan};
+use rollcall_api_model::{ChangeFinding, ManifestEntry, ManifestPlan};
 use rollcall_cluster::{Role, USERS_MAX_FORMAT_7, User};
 use rollcall_resources::{InvalidResource, decode_json};
 use serde::Deserialize;
@@ -71,7 +71,12 @@ pub(super) fn plan(snapshot: &Snapshot, section: &Section<'_>, without_passwords
         count += usize::from(is_admin || !is_pruned);
 
         if is_pruned && report.caller.as_ref() == Some(name) {
-            report.warnings.push(finding(USERS, name, "", "not pruned, because this command runs as that user"));
+            report.warnings.push(ChangeFinding::warning(
+                "entry_skipped",
+                USERS,
+                name,
+                "not pruned, because this command runs as that user",
+            ));
         } else if is_pruned {
             report.changes.push(deletion(target(USERS, name, Some(*tag))));
         }
@@ -105,7 +110,12 @@ fn report_missing_passwords(users: &[(&str, Role)], is_allowed: bool, report: &m
     let Some(((first, _), rest)) = others.split_first() else { return };
     let subject = if rest.is_empty() { "this new user".to_owned() } else { format!("{} new users", others.len()) };
     if is_allowed {
-        report.warnings.push(finding(USERS, first, "", format!("{subject} cannot log in until a password is set")));
+        report.warnings.push(ChangeFinding::warning(
+            "no_password",
+            USERS,
+            first,
+            format!("{subject} cannot log in until a password is set"),
+        ));
     } else {
         let problem = format!("no password for {subject}; {ADVICE}, or use --without-passwords to set it later");
         report.errors.push(finding(USERS, first, "", problem));

@@ -118,7 +118,7 @@ async fn delete_users(api: &mut Api, names: &[String]) -> Result<usize, Failure>
 
 async fn delete_user_batch(api: &mut Api, names: &[String]) -> Result<(), Failure> {
     let body = json!(GivenUserDeletion { usernames: names.to_vec() });
-    api.call("POST", "/api/v1/user-deletions?discard_records=true", &body.to_string()).await.map(drop)
+    api.call("POST", "/api/v1/user-deletions?confirm=records_discarded", &body.to_string()).await.map(drop)
 }
 
 /// The names on a page, and the cursor of the next page.

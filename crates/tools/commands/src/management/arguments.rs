@@ -7,6 +7,7 @@ use super::{
 use crate::context::HttpLoginArguments;
 use clap::{Args, Subcommand, ValueEnum};
 use rollcall_api_model::Role;
+use rollcall_api_model::{CLIENTS_AFFECTED, CONFINEMENT_LIFTED, Consent, RECORDS_DISCARDED};
 use rollcall_terminal::duration;
 use std::{net::IpAddr, path::PathBuf};
 
@@ -31,8 +32,25 @@ pub struct Removal<T: Args> {
 }
 
 impl<T: Args> Removal<T> {
-    pub(super) fn confirm(&self, path: String) -> String {
-        if self.discard_records { format!("{path}?discard_records=true") } else { path }
+    pub(super) fn confirm(&self, path: &str) -> String {
+        Consent::default().accepting(RECORDS_DISCARDED, self.discard_records).add_to(path)
+    }
+}
+
+// The flags that confirm what a change of policies does beyond its purpose.
+#[derive(Args, Debug)]
+pub(crate) struct PolicyConsentArguments {
+    /// Confirm that clients lose access through an allow policy.
+    #[arg(long, short)]
+    yes: bool,
+    /// Confirm that clients that a policy confined get `default_policy`, and with it every topic.
+    #[arg(long)]
+    widen: bool,
+}
+
+impl PolicyConsentArguments {
+    pub(super) fn consent(&self) -> Consent {
+        Consent::default().accepting(CLIENTS_AFFECTED, self.yes).accepting(CONFINEMENT_LIFTED, self.widen)
     }
 }
 
@@ -443,9 +461,8 @@ pub struct PolicySetArguments {
     /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Confirm that clients that the policy confined get `default_policy`, and with it every topic.
-    #[arg(long)]
-    pub(crate) widen: bool,
+    #[command(flatten)]
+    pub(crate) confirmed: PolicyConsentArguments,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }
@@ -458,9 +475,8 @@ pub struct PolicyRemoveArguments {
     /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Confirm that clients that the policy confined get `default_policy`, and with it every topic.
-    #[arg(long)]
-    pub(crate) widen: bool,
+    #[command(flatten)]
+    pub(crate) confirmed: PolicyConsentArguments,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }
@@ -476,6 +492,8 @@ pub struct PolicyPlaceArguments {
     /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) confirmed: PolicyConsentArguments,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }

@@ -1,7 +1,7 @@
 //! Shows the plan of a change, and gets the user's consent to it.
 
 use super::findings;
-use rollcall_api_model::{CONFIRM_ALL, DryRun};
+use rollcall_api_model::{CONFIRM_ALL, ChangeFinding, Consent, DryRun};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{failure::Failure, output};
 use std::io::{self, IsTerminal as _};
@@ -49,4 +49,11 @@ pub(super) fn approve(plan: &DryRun, is_confirmed: bool) -> Result<&str, Failure
 /// Returns the query parameter that limits a change to a plan.
 pub(super) fn parameter(confirm: &str) -> String {
     format!("confirm={}", encode_segment(confirm))
+}
+
+/// Fails before the first of several requests, if a node would reject a later one.
+pub(super) fn require(findings: &[ChangeFinding], consent: &Consent) -> Result<(), Failure> {
+    consent.clone().spend(findings).map_err(|missing| {
+        Failure::from_messages(vec![output::printable(&missing.message).into_owned(), "nothing was changed".to_owned()])
+    })
 }

@@ -40,10 +40,6 @@ fn path(name: &str) -> String {
     format!("policies/{}", encode_segment(name))
 }
 
-fn with_confirmation(path: &str, widen: bool) -> String {
-    if widen { format!("{path}?widen=true") } else { path.to_owned() }
-}
-
 /// Prints the policy as JSON, the format that `set` accepts. The JSON is indented unless `--json` is given.
 fn show(arguments: &NamedArguments) -> Result<(), Failure> {
     let Received::<Policy> { json: policy, .. } = Api::new(&arguments.api)?.read(&path(&arguments.name))?;
@@ -54,7 +50,7 @@ fn show(arguments: &NamedArguments) -> Result<(), Failure> {
 }
 
 fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
-    let PolicyPlaceArguments { name, place, dry_run, api } = arguments;
+    let PolicyPlaceArguments { name, place, dry_run, confirmed, api } = arguments;
     if *dry_run {
         let change =
             GivenPolicyChange { moved: Some(name.clone()), place: Some(*place), dry_run: true, ..Default::default() };
@@ -63,7 +59,7 @@ fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
 
     let body = json!(GivenPlace { place: *place }).to_string();
     let node = Api::new(api)?;
-    node.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
+    node.send(Method::Put, &confirmed.consent().add_to(&format!("{}/place", path(name))), &[], &body)?;
 
     // A position past the end means last, so report where the policy is now.
     let Policies { policies, .. } = node.read("policies").unwrap_or_default();
@@ -82,7 +78,7 @@ fn remove(arguments: &PolicyRemoveArguments) -> Result<(), Failure> {
         return policy_report::dry_run(&arguments.api, &json!(change));
     }
 
-    Api::new(&arguments.api)?.delete(&with_confirmation(&path(name), arguments.widen))?;
+    Api::new(&arguments.api)?.delete(&arguments.confirmed.consent().add_to(&path(name)))?;
     let removed = json!({ "name": name, "removed": true });
     output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))?;
 
@@ -127,8 +123,8 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
         return policy_report::dry_run(&arguments.api, &change);
     }
 
-    let target = with_confirmation(CHANGES_PATH, arguments.widen);
-    let is_stored = match api.quiet().send(Method::Post, &target, &[], &change.to_string()) {
+    let consent = arguments.confirmed.consent();
+    let is_stored = match api.quiet().send(Method::Post, &consent.add_to(CHANGES_PATH), &[], &change.to_string()) {
         Ok(body) => {
             findings::print(&serde_json::from_slice::<PolicyChangeResult>(&body).unwrap_or_default().findings);
             true
@@ -139,7 +135,7 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
 
     for (name, policy) in names.iter().zip(&policies) {
         if !is_stored {
-            api.send(Method::Put, &path(name), &[], &policy.to_string()).map_err(|failure| {
+            api.send(Method::Put, &consent.add_to(&path(name)), &[], &policy.to_string()).map_err(|failure| {
                 Failure::from_messages(failure.messages().iter().map(|why| format!("{name}: {why}")).collect())
             })?;
         }

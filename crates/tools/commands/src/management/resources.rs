@@ -9,7 +9,7 @@ use super::{
     table::table,
 };
 use clap::{Args, Subcommand};
-use rollcall_api_model::{Resource, ResourceKinds, ResourceWarning, Resources};
+use rollcall_api_model::{ChangeFinding, Resource, ResourceKinds, Resources};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
@@ -136,9 +136,9 @@ fn list(kind: &str, arguments: &ListArguments) -> Result<(), Failure> {
 }
 
 /// Prints the warnings of a resource, or of the result of a rule test, to standard error.
-pub(super) fn print_warnings(name: Option<&str>, warnings: &[ResourceWarning]) {
+pub(super) fn print_warnings(name: Option<&str>, warnings: &[ChangeFinding]) {
     let name = name.map(|name| format!("{name}: ")).unwrap_or_default();
-    for ResourceWarning { field, message, .. } in warnings {
+    for ChangeFinding { field, message, .. } in warnings {
         output::print_stderr(printable(&format!("warning: {name}{field}: {message}")));
     }
 }
@@ -196,7 +196,7 @@ fn remove(kind: &str, removal: &Removal<ResourceArguments>) -> Result<(), Failur
     if *dry_run {
         return dry_run_delete(&arguments.api, &arguments.path(kind));
     }
-    api.delete(&removal.confirm(arguments.path(kind)))?;
+    api.delete(&removal.confirm(&arguments.path(kind)))?;
     arguments.print_result(kind, &json!({ "name": arguments.name, "deleted": true }), "deleted")
 }
 

@@ -239,7 +239,7 @@ fn remove(removal: &Removal<NamedArguments>) -> Result<(), Failure> {
         return dry_run_delete(&arguments.api, &path(name));
     }
 
-    Api::new(&arguments.api)?.delete(&removal.confirm(path(name)))?;
+    Api::new(&arguments.api)?.delete(&removal.confirm(&path(name)))?;
     let removed = json!({ "username": name, "removed": true });
     output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))
 }

@@ -4,7 +4,7 @@ use rollcall_text_files::column_key;
 use std::collections::HashSet;
 
 const SECRET_ENDINGS: [&str; 8] = ["key", "psk", "pin", "puk", "hash", "otp", "opc", "adm"];
-const SECRET_PARTS: [&str; 16] = [
+const SECRET_PARTS: [&str; 17] = [
     "secret",
     "token",
     "credential",
@@ -16,6 +16,8 @@ const SECRET_PARTS: [&str; 16] = [
     "connectionstring",
     "onetime",
     "activationcode",
+    // The main part of an eSIM's activation code.
+    "matchingid",
     "accesscode",
     "claimcode",
     "pincode",

@@ -2,7 +2,7 @@
 
 use super::postgres_logins::{log_in, one_node};
 use crate::common::{account_connect, assert_closed, call, cli, json_of, outcome};
-use crate::rules::{api, put_rule};
+use crate::rules::{api, assert_error, put_rule};
 use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::http_target::HttpTarget;
 use rollcall_test_cluster::mqtt::{Connection, Version, user_connect};
@@ -42,7 +42,10 @@ fn an_allow_policy_confines_its_clients_and_is_removed_only_with_consent() {
     let preview = json_of(&api(&cluster, 0, "POST", "policy-changes", &json!({"set": [policy], "dry_run": true})));
     assert_eq!(preview["impact"]["examples"], json!(["first-meter"]), "{preview}");
 
-    put_rule(&cluster, "policies/meters", &policy);
+    assert_error(&api(&cluster, 0, "PUT", "policies/meters", &policy), 409, "consent_required");
+    assert!(meter.publish_acknowledged("meters/meter-2/a", b"", false).unwrap() < 0x80);
+
+    put_rule(&cluster, "policies/meters?confirm=clients_affected:1", &policy);
     assert_eq!(access(&mut meter, "meters/meter-1/a"), [true; 2]);
     assert_eq!(access(&mut meter, "meters/meter-2/a"), [false; 2]);
     assert_eq!(access(&mut backend, "meters/meter-2/b"), [true; 2]);

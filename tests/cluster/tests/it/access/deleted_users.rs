@@ -34,7 +34,7 @@ fn a_new_user_of_the_same_name_inherits_nothing_but_a_changed_user_keeps_all() {
     publish(&cluster, 0, "t", 1, 0..3);
     stop(&mut cluster, 2);
 
-    change(&cluster, "DELETE", "users/seller?discard_records=true", &Value::Null);
+    change(&cluster, "DELETE", "users/seller?confirm=records_discarded", &Value::Null);
     put_seller(&cluster, "second");
     assert!(!arrive(&cluster, 0, &device("second", "offline")).1);
 
@@ -77,7 +77,7 @@ fn a_shared_subscription_that_is_created_again_at_once_has_no_backlog() {
         publish(&cluster, 0, &topic, 1, 0..1);
 
         if end.starts_with("new user") {
-            change(&cluster, "DELETE", "users/seller?discard_records=true", &Value::Null);
+            change(&cluster, "DELETE", "users/seller?confirm=records_discarded", &Value::Null);
             put_seller(&cluster, "first");
         }
 
@@ -150,7 +150,7 @@ fn a_will_is_dropped_on_every_path_once_its_user_or_its_permission_is_gone() {
     let mut connection = arrive(&cluster, 2, &with_will("wills/secret", "of a deleted user")).0;
     let shown = call(&cluster, (0, ADMIN), "GET", "clients/car/will", &Value::Null).text();
     assert!(shown.contains("wills/secret") && !shown.contains("owner"), "{shown}");
-    change(&cluster, "DELETE", "users/seller?discard_records=true", &Value::Null);
+    change(&cluster, "DELETE", "users/seller?confirm=records_discarded", &Value::Null);
     put_seller(&cluster, "first");
     assert_closed(&mut connection, NOT_AUTHORIZED, WITHIN);
     cluster.wait_online(&[0], "car", false, WITHIN);

@@ -104,8 +104,8 @@ fn a_fleet_with_a_typo(cluster: &Cluster) {
 fn a_deleted_user(cluster: &Cluster) {
     let manifest = run(cluster, "export", "");
     let ways = [
-        Way::Api("DELETE", "users/seller?discard_records=true", Value::Null),
-        Way::Api("POST", "user-deletions?discard_records=true", json!({"usernames": ["seller", "unknown"]})),
+        Way::Api("DELETE", "users/seller?confirm=records_discarded", Value::Null),
+        Way::Api("POST", "user-deletions?confirm=records_discarded", json!({"usernames": ["seller", "unknown"]})),
         Way::Command("users remove seller --discard-records", String::new()),
         Way::Command("apply FILE --prune=users --discard-records", manifest),
     ];
@@ -130,12 +130,12 @@ fn a_deleted_user(cluster: &Cluster) {
         let refusal = call(cluster, (0, ADMIN), way.0, way.1, &way.2).text();
         assert!(refusal.contains("(3)") && refusal.contains("--discard-records"), "{refusal}");
     }
-    send(cluster, "DELETE", "users/seller?discard_records=true", &Value::Null);
+    send(cluster, "DELETE", "users/seller?confirm=records_discarded", &Value::Null);
 }
 
 fn a_deleted_sink(cluster: &Cluster) {
     let ways = [
-        Way::Api("DELETE", "sinks/s?discard_records=true", Value::Null),
+        Way::Api("DELETE", "sinks/s?confirm=records_discarded", Value::Null),
         Way::Command("resources remove sinks s --discard-records", String::new()),
         Way::Command("apply FILE --prune=sinks --discard-records", "[sinks]".to_owned()),
     ];

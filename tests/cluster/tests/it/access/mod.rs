@@ -24,6 +24,7 @@ mod privacy;
 pub(crate) mod quota;
 pub(crate) mod quota_grants;
 pub(crate) mod quota_messages;
+mod random_changes;
 mod reloaded_files;
 mod replaced_credentials;
 mod revocation_lists;

@@ -1,6 +1,7 @@
 //! `rollcall import` against running clusters.
 
 mod comparison;
+mod device_lists;
 mod from_mosquitto;
 pub(crate) mod many_users;
 

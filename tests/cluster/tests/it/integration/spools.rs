@@ -65,7 +65,7 @@ pub(super) fn a_sink_can_drop_instead_and_a_deleted_sink_leaves_no_backlog(clust
         status["accepted"] == 150 && status["dropped"]["spool_full"].as_u64() > Some(49)
     });
 
-    for (path, status) in [("rules/lossy", 204), ("sinks/lossy", 409), ("sinks/lossy?discard_records=true", 204)] {
+    for (path, status) in [("rules/lossy", 204), ("sinks/lossy", 409), ("sinks/lossy?confirm=records_discarded", 204)] {
         assert_eq!(api(cluster, 0, "DELETE", path, &Value::Null).status, status, "{path}");
     }
 

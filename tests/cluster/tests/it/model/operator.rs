@@ -58,7 +58,7 @@ impl<'a> Operator<'a> {
 
     pub(super) fn recreate_user(&self) {
         self.shared.history.record(Event::DeletingUser);
-        self.change("DELETE", &format!("users/{TENANT}?discard_records=true"), &Value::Null);
+        self.change("DELETE", &format!("users/{TENANT}?confirm=records_discarded"), &Value::Null);
         self.create_user(self.shared.user.load(SeqCst) + 1);
     }
 

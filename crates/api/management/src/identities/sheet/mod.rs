@@ -9,12 +9,7 @@ mod request;
 mod users;
 
 use super::bulk::Import;
-use crate::{
-    call::Call,
-    consent::{Consent, ConsentParameter},
-    detailed_problem::DetailedProblem,
-    manifests::context::catch_up,
-};
+use crate::{call::Call, consent::ConsentParameter, detailed_problem::DetailedProblem, manifests::context::catch_up};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use request::{INVALID_SHEET, SheetRequest};
@@ -92,7 +87,7 @@ async fn compare_passwords(call: &Call<'_>, given: &SheetRequest, report: &mut a
 pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let given = SheetRequest::read(call, request).await?;
-    let mut identities = Import::new(call, request)?;
+    let mut identities = Import::new(call, request);
     let rows = &given.sheet.rows;
 
     catch_up_before_check(call).await?;
@@ -100,14 +95,14 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     ensure_importable(&given, &report)?;
 
     // Each batch is compared with the plan again. This rejects a sheet before its first rows are stored.
-    if identities.consent == Consent::Absent {
+    let mut consent = call.review.consent();
+    if consent.is_absent() {
         compare_passwords(call, &given, &mut report).await?;
     }
-    identities
-        .consent
-        .clone()
+
+    consent
         .spend(&report.plan.findings)
-        .map_err(|it| it.followed_by("this request changed nothing"))?;
+        .map_err(|it| DetailedProblem::from(it).followed_by("this request changed nothing"))?;
 
     let summary = format!("a sheet of {} devices, from device {}", rows.len(), given.from + 1);
     let fleet = given.options.fleet.as_deref();
@@ -123,7 +118,7 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     while next < rows.len() && (next == given.from || Instant::now() < deadline) {
         let offered = &rows[next..rows.len().min(next + BATCH_ROWS_MAX)];
         let batch = users::prepare(call, offered, use_fast_hash, deadline).await?;
-        identities.consent.spend(batch.finding().as_slice())?;
+        call.review.spend(batch.finding().as_slice())?;
         next += batch.rows;
 
         // The identities come first, so that a disabled device is never able to log in.
@@ -133,7 +128,7 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
         batch.commit(call, &mut user_totals).await?;
     }
 
-    let confirm = identities.consent.remaining();
+    let confirm = Some(call.review.consent()).filter(|rest| !rest.is_absent()).map(|rest| rest.to_string());
     let mut identities = identities.into_totals();
     if given.from == 0 {
         identities.warnings.extend(report.warnings);

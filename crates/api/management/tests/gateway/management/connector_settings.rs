@@ -174,7 +174,7 @@ fn a_stored_secret_is_kept_only_for_its_destination() {
         assert!(after.to_string().contains("hunter2") && (after != before) == is_kept, "{edit}: {response}");
         assert_eq!(response.contains("secrets are not kept"), !is_kept, "{edit}: {response}");
 
-        assert_eq!(connection.ask("DELETE", &format!("/api/v1/{path}?discard_records=true"), GOOD).status(), 204);
+        assert_eq!(connection.ask("DELETE", &format!("/api/v1/{path}?confirm=records_discarded"), GOOD).status(), 204);
     }
 }
 

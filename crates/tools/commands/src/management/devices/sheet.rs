@@ -3,7 +3,7 @@
 use crate::management::{
     Api, consent,
     findings::{self, print_warnings},
-    import::progress_bar,
+    progress::progress_bar,
 };
 use rollcall_api_model::{Imported, SHEET_BYTES_MAX, SheetCheck, SheetColumn, SheetError, SheetImported};
 use rollcall_client::http::encode_segment;

@@ -1,12 +1,7 @@
 //! Implements `rollcall import certificates`.
 
-use super::{
-    arguments::CertificatesArguments,
-    cluster::{Cluster, progress_bar},
-    disk::Disk,
-    summary::Summary,
-};
-use crate::management::Method;
+use super::{arguments::CertificatesArguments, cluster::Cluster, disk::Disk, summary::Summary};
+use crate::management::{Method, progress::progress_bar};
 use rollcall_api_model::GivenCertificate;
 use rollcall_import::certificates::{self, Certificate};
 use rollcall_terminal::failure::Failure;

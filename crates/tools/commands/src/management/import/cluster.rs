@@ -2,8 +2,7 @@
 
 use super::arguments::TargetArguments;
 use crate::management::{Api, Method, findings::FindingLog};
-use indicatif::{ProgressBar, ProgressStyle};
-use rollcall_api_model::DRY_RUN_PREFIX;
+use rollcall_api_model::{Consent, DRY_RUN_PREFIX, DryRun};
 use rollcall_terminal::{failure::Failure, output};
 use serde::{
     Serialize,
@@ -72,16 +71,17 @@ impl Cluster {
     }
 
     /// Deletes one item, except in a dry run.
-    pub(super) fn delete(&self, path: &str) -> Result<ItemResult, Failure> {
+    pub(super) fn delete(&self, path: &str, consent: &Consent) -> Result<ItemResult, Failure> {
         if self.dry_run {
             // The item may be gone already, and a sink is still used by the rule that the import would delete first.
-            return match retry::<IgnoredAny>(|| self.api.delete(&format!("{DRY_RUN_PREFIX}{path}"))) {
+            return match retry::<DryRun>(|| self.api.delete(&format!("{DRY_RUN_PREFIX}{path}"))) {
+                Ok(plan) => Ok(consent.clone().spend(&plan.findings).map_err(|missing| missing.message)),
                 Err(failure) if matches!(status(&failure), Some(404 | 409)) => Ok(Ok(())),
-                response => item_result(response),
+                Err(failure) => item_result(Err(failure)),
             };
         }
 
-        match retry(|| self.api.delete(path)) {
+        match retry(|| self.api.delete(&consent.add_to(path))) {
             Err(failure) if status(&failure) == Some(404) => Ok(Ok(())),
             response => item_result(response),
         }
@@ -122,12 +122,4 @@ fn retry<T: DeserializeOwned>(call: impl Fn() -> Result<Vec<u8>, Failure>) -> Re
     };
 
     serde_json::from_value(json).map_err(|error| Failure::new(format!("unexpected response: {error}")))
-}
-
-/// Returns a bar that is hidden unless standard error is a terminal, and is cleared when it is dropped.
-pub(crate) fn progress_bar(items: &'static str, total: usize) -> ProgressBar {
-    let style = ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len}, {eta} left");
-    ProgressBar::new(total as u64)
-        .with_message(items)
-        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }

@@ -12,9 +12,8 @@ mod summary;
 mod users;
 
 pub use arguments::ImportCommand;
-pub(super) use cluster::progress_bar;
 
-use arguments::{ConflictArguments, EmqxArguments, MosquittoArguments, TargetArguments};
+use arguments::{ConflictArguments, EmqxArguments, MosquittoArguments, TargetArguments, UsersArguments};
 use cluster::Cluster;
 use disk::Disk;
 use rollcall_import::{Plan, emqx, emqx::Algorithm, mosquitto};
@@ -27,8 +26,8 @@ pub fn run(command: &ImportCommand) -> Result<(), Failure> {
         ImportCommand::Mosquitto(arguments) => import_mosquitto(arguments),
         ImportCommand::Emqx(arguments) => import_emqx(arguments),
         ImportCommand::Users(arguments) => {
-            let conflicts =
-                ConflictArguments { replace: arguments.replace, prune: arguments.prune, keep_policies: false };
+            let UsersArguments { replace, prune, discard_records, .. } = *arguments;
+            let conflicts = ConflictArguments { replace, prune, discard_records, keep_policies: false, yes: false };
             import(rollcall_import::users::plan(&Disk, &arguments.file)?, &conflicts, &arguments.target)
         }
         ImportCommand::Certificates(arguments) => certificates::import(arguments),

@@ -7,7 +7,7 @@ use super::{
     summary::Summary,
     users,
 };
-use crate::management::Method;
+use crate::management::{Method, consent};
 use rollcall_api_model::{GivenPolicyImport, ImportedPolicies, Policies, Resources};
 use rollcall_client::http::encode_segment;
 use rollcall_import::{Plan, Policy, PolicySet, Resource, mosquitto::is_earlier_import};
@@ -45,10 +45,16 @@ fn send_all(
         cluster.get("policies")?.ok_or_else(|| Failure::new("the response is not a list of policies"))?;
     if let Some(set) = &plan.policies {
         let stored = known_policies(stored)?;
-        let preview = send_policies(cluster, set, conflicts.replace, true)?;
+        let preview = send_policies(cluster, set, conflicts, true)?;
         check_conflicts(plan, set, &stored, &preview, conflicts, summary)?;
 
-        let response = if cluster.dry_run { preview } else { send_policies(cluster, set, conflicts.replace, false)? };
+        let response = if cluster.dry_run {
+            preview
+        } else {
+            consent::require(&preview.findings, &conflicts.consent())?;
+            send_policies(cluster, set, conflicts, false)?
+        };
+
         let result = ["created", "replaced"].into_iter().find(|result| response.result == *result);
         summary.count("policies", result.unwrap_or("unchanged"), set.policies.len());
         cluster.findings().add(response.findings);
@@ -69,7 +75,7 @@ fn send_all(
 
     users::import(cluster, &plan.users, conflicts.replace, summary)?;
     let not_stored = put_resources(cluster, plan, conflicts, summary)?;
-    if conflicts.prune { prune(cluster, plan, &not_stored, summary) } else { Ok(()) }
+    if conflicts.prune { prune(cluster, plan, &not_stored, &conflicts.consent(), summary) } else { Ok(()) }
 }
 
 /// Fails on a value from a later release, because such a policy may grant the imported users anything.
@@ -85,13 +91,14 @@ fn known_policies(list: Policies) -> Result<Vec<Policy>, Failure> {
 fn send_policies(
     cluster: &Cluster,
     set: &PolicySet,
-    replace: bool,
+    conflicts: &ConflictArguments,
     dry_run: bool,
 ) -> Result<ImportedPolicies, Failure> {
     let policies = set.policies.iter().cloned().map(Into::into).collect();
+    let replace = conflicts.replace;
     let body = GivenPolicyImport { prefix: set.prefix.to_owned(), policies, place: None, replace, dry_run };
     // The body has all findings, even those that do not fit into the header.
-    cluster.unreported().send(Method::Post, "policies", &body)
+    cluster.unreported().send(Method::Post, &conflicts.consent().add_to("policies"), &body)
 }
 
 /// Fails if the stored policies could grant the imported users more than the files do.

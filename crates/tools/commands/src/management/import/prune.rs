@@ -1,7 +1,7 @@
 //! Implements `--prune`: deletes the users and bridges that the imported files do not contain.
 
 use super::{cluster::Cluster, summary::Summary};
-use rollcall_api_model::{Resources, Role, SinkStatus, Users};
+use rollcall_api_model::{Consent, Resources, Role, SinkStatus, Users};
 use rollcall_client::http::encode_segment;
 use rollcall_import::{
     Location, Plan, Severity,
@@ -33,11 +33,12 @@ pub(super) fn prune(
     cluster: &Cluster,
     plan: &Plan,
     not_stored: &[String],
+    consent: &Consent,
     summary: &mut Summary,
 ) -> Result<(), Failure> {
     // An import without users has no list of them, so it deletes none.
     if let Some(user) = plan.users.first() {
-        prune_users(cluster, plan, &Location { line: None, ..user.at.clone() }, summary)?;
+        prune_users(cluster, plan, &Location { line: None, ..user.at.clone() }, consent, summary)?;
     }
 
     let Some(at) = &plan.bridges_from else { return Ok(()) };
@@ -55,7 +56,7 @@ pub(super) fn prune(
             } else if kind == "sinks" && has_successor && has_records(cluster, name)? {
                 summary.report.differs(at, format!("{kind}/{name} is kept, because it has records; delete it later"));
             } else {
-                delete(cluster, (kind, name), at, summary)?;
+                delete(cluster, (kind, name), at, consent, summary)?;
             }
         }
     }
@@ -68,14 +69,20 @@ fn has_records(cluster: &Cluster, sink: &str) -> Result<bool, Failure> {
     Ok(status.pending > 0 || status.dead > 0)
 }
 
-fn prune_users(cluster: &Cluster, plan: &Plan, at: &Location, summary: &mut Summary) -> Result<(), Failure> {
+fn prune_users(
+    cluster: &Cluster,
+    plan: &Plan,
+    at: &Location,
+    consent: &Consent,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
     let kept: HashSet<&str> = plan.users.iter().map(|user| user.name.as_str()).collect();
     let mut path = format!("users?limit={USERS_PER_PAGE}");
     loop {
         let page: Users = cluster.get(&path)?.unwrap_or_default();
         let clients = page.users.iter().filter(|user| user.role == Role::Client);
         for name in clients.map(|user| user.username.as_str()).filter(|name| !kept.contains(name)) {
-            delete(cluster, ("users", name), at, summary)?;
+            delete(cluster, ("users", name), at, consent, summary)?;
         }
 
         let Some(next) = &page.next else { return Ok(()) };
@@ -87,9 +94,10 @@ fn delete(
     cluster: &Cluster,
     (kind, name): (&'static str, &str),
     at: &Location,
+    consent: &Consent,
     summary: &mut Summary,
 ) -> Result<(), Failure> {
-    let deleted = cluster.delete(&format!("{kind}/{}", encode_segment(name)))?;
+    let deleted = cluster.delete(&format!("{kind}/{}", encode_segment(name)), consent)?;
     if deleted.is_ok() {
         summary.report.differs(at, format!("{kind}/{name} is not in this import, so --prune deletes it"));
     }

@@ -1,11 +1,10 @@
 //! Implements `rollcall import retained`.
 
-use super::{
-    arguments::RetainedArguments,
-    cluster::{Cluster, progress_bar},
-    summary::Summary,
+use super::{arguments::RetainedArguments, cluster::Cluster, summary::Summary};
+use crate::{
+    management::{Method, progress::progress_bar},
+    mqtt,
 };
-use crate::{management::Method, mqtt};
 use rollcall_api_model::{GivenMessage, Message};
 use rollcall_client::http::encode_segment;
 use rollcall_import::Location;

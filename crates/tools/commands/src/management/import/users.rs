@@ -1,10 +1,7 @@
 //! Sends the users of an import in batches.
 
-use super::{
-    cluster::{Cluster, progress_bar},
-    summary::Summary,
-};
-use crate::management::Method;
+use super::{cluster::Cluster, summary::Summary};
+use crate::management::{Method, progress::progress_bar};
 use rollcall_api_model::{GivenImportedUser, GivenUserImport, ImportedUser, ImportedUsers};
 use rollcall_import::users::{Credential, NewUser};
 use rollcall_terminal::failure::Failure;

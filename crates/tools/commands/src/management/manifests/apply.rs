@@ -1,11 +1,11 @@
 //! Plans a manifest, prints the diff, and sends the changes.
 
 use super::{arguments::ApplyArguments, client::Client, diff, files};
-use crate::management::import::progress_bar;
+use crate::management::{consent, progress::progress_bar};
 use rollcall_api_model::{
-    ChangeAction, ChangeTarget, GivenManifest, GivenPasswordCheck, GivenPasswordChecks, GivenUserChange,
-    GivenUserChanges, ManifestFinding, ManifestPlan, PASSWORD_CHECKS_DENIED, PasswordChecks, Role, USER_BATCH_MAX,
-    password_weakness,
+    CLIENTS_AFFECTED, ChangeAction, ChangeFinding, ChangeTarget, Consent, GivenManifest, GivenPasswordCheck,
+    GivenPasswordChecks, GivenUserChange, GivenUserChanges, ManifestPlan, PASSWORD_CHECKS_DENIED, PasswordChecks,
+    RECORDS_DISCARDED, Role, USER_BATCH_MAX, password_weakness,
 };
 use rollcall_manifest::{Input, PASSWORD, USERS, UserSteps, add_password_changes, finding};
 use rollcall_terminal::{failure::Failure, output};
@@ -61,10 +61,10 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     warnings.extend(plan.warnings.iter().map(|warning| input.describe(warning)));
 
     let notes = plan.findings.iter().filter(|one| !one.is_warning());
-    let notes: Vec<_> = notes.map(|note| input.describe(&note.clone().into())).collect();
+    let notes: Vec<_> = notes.map(|note| input.describe(note)).collect();
 
     for finding in &mut plan.findings {
-        finding.message = input.masked_message(&finding.clone().into());
+        finding.message = input.masked_message(finding);
     }
 
     if !arguments.api.json {
@@ -72,8 +72,13 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
         diff::abridge(&warnings).iter().for_each(|warning| output::print_stderr(format_args!("warning: {warning}")));
         diff::abridge(&notes).iter().for_each(|note| output::print_stderr(format_args!("note: {note}")));
     }
+
+    // Which clients are connected during a review says little about the time of the change.
+    let consent = arguments.confirmed.consent().accepting(RECORDS_DISCARDED, discard_records);
+    consent::require(&plan.findings, &consent.clone().accepting(CLIENTS_AFFECTED, dry_run))?;
+
     if !dry_run {
-        execute(&client, given, &plan, steps).map_err(|failure| {
+        execute(&client, given, &plan, steps, &consent).map_err(|failure| {
             // No scope allows any of the writes, so this was the first one.
             if failure.messages().iter().any(|text| text.starts_with(NO_SCOPE)) {
                 return Failure::new(PLAN_ONLY);
@@ -91,7 +96,7 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
 }
 
 /// Does not name the weakness, because that would help the readers of a CI log to guess the password.
-fn weak_password(user: &GivenUserChange) -> Option<ManifestFinding> {
+fn weak_password(user: &GivenUserChange) -> Option<ChangeFinding> {
     password_weakness(&user.username, user.password.as_deref()?)?;
     Some(finding(USERS, &user.username, PASSWORD, "the password is weak; only role client may have such a password"))
 }
@@ -122,11 +127,17 @@ fn compare_passwords(client: &Client, input: &Input, plan: &ManifestPlan) -> Res
     Ok(different)
 }
 
-fn execute(client: &Client, mut given: GivenManifest, plan: &ManifestPlan, steps: UserSteps) -> Result<(), Failure> {
+fn execute(
+    client: &Client,
+    mut given: GivenManifest,
+    plan: &ManifestPlan,
+    steps: UserSteps,
+    consent: &Consent,
+) -> Result<(), Failure> {
     // After a change of the caller, its login may no longer work.
     let changes_caller = steps.after.iter().flatten().any(|user| plan.caller.as_ref() == Some(&user.username));
     let to_verify = (given.prune && !plan.changes.is_empty() && !changes_caller).then(|| given.clone());
-    change_users(client, plan, steps.before)?;
+    change_users(client, plan, steps.before, consent)?;
     given.manifest.sections.retain(|section| section != USERS);
 
     if let Some(sections) = &mut given.prune_sections {
@@ -137,10 +148,10 @@ fn execute(client: &Client, mut given: GivenManifest, plan: &ManifestPlan, steps
     given.planned = plan.changes.iter().map(|one| &one.target).filter(|one| one.section != USERS).cloned().collect();
 
     if !given.planned.is_empty() {
-        client.post::<IgnoredAny>("manifest/settings", &given)?;
+        client.post::<IgnoredAny>(&consent.add_to("manifest/settings"), &given)?;
     }
 
-    change_users(client, plan, steps.after)?;
+    change_users(client, plan, steps.after, consent)?;
     to_verify.map_or(Ok(()), |given| ensure_pruned(&client.post("manifest/plan", &given)?))
 }
 
@@ -152,12 +163,17 @@ fn ensure_pruned(remaining: &ManifestPlan) -> Result<(), Failure> {
     Err(Failure::new(format!("{section}.{name} was added by another request after the plan was made, and is kept")))
 }
 
-fn change_users(client: &Client, plan: &ManifestPlan, batches: Vec<Vec<GivenUserChange>>) -> Result<(), Failure> {
+fn change_users(
+    client: &Client,
+    plan: &ManifestPlan,
+    batches: Vec<Vec<GivenUserChange>>,
+    consent: &Consent,
+) -> Result<(), Failure> {
     let progress = progress_bar("users", batches.iter().map(Vec::len).sum());
     for users in batches {
         let count = users.len() as u64;
         let changes = GivenUserChanges { users };
-        let send = |client: &Client| client.post::<IgnoredAny>("manifest/users", &changes).map(|_| ());
+        let send = |client: &Client| client.post::<IgnoredAny>(&consent.add_to("manifest/users"), &changes).map(|_| ());
         let caller = changes.users.iter().find(|user| plan.caller.as_ref() == Some(&user.username));
         send(client).or_else(|failure| match caller {
             Some(caller) if client.has_retried() => confirm_own_change(client, caller, failure, send),

@@ -1,6 +1,6 @@
 //! The options of `export` and `apply`.
 
-use crate::management::arguments::ManagementArguments;
+use crate::management::arguments::{ManagementArguments, PolicyConsentArguments};
 use clap::Args;
 use rollcall_terminal::duration;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ pub struct ApplyArguments {
     #[arg(long, value_name = "SECTIONS", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
     #[arg(value_parser = crate::list_option::item)]
     pub(super) prune: Option<Vec<String>>,
-    /// Also prune sinks and sources that have pending records or dead letters.
+    /// Also prune users, sinks and sources that have undelivered messages.
     #[arg(long, requires = "prune")]
     pub(super) discard_records: bool,
     /// A CSV file with the columns `username` and `password`, for the users of the manifest.
@@ -39,6 +39,8 @@ pub struct ApplyArguments {
     #[arg(long = "retry-for", value_name = "DURATION")]
     #[arg(value_parser = duration::seconds::<u64>(0..=u64::MAX))]
     pub(super) wait: Option<u64>,
+    #[command(flatten)]
+    pub(super) confirmed: PolicyConsentArguments,
     #[command(flatten)]
     pub(super) api: ManagementArguments,
 }
