@@ -1,13 +1,15 @@
-//! What the caller of a change has agreed to, as the parameter `confirm` says it.
+//! The plan of a change, and how much of it the caller has accepted with the parameter `confirm`.
 //!
 //! The parameter lists the counts that a dry run has shown, so no node stores a plan.
 
 use crate::findings::ChangeFinding;
+use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     str::FromStr,
 };
+use utoipa::ToSchema;
 
 /// The value of the parameter `confirm` that allows every finding.
 pub const CONFIRM_ALL: &str = "all";
@@ -23,6 +25,29 @@ pub const RECORDS_DISCARDED: &str = "records_discarded";
 
 /// An error quotes this many findings.
 const QUOTED_MAX: usize = 5;
+
+/// The plan of a change. It is the response to a change whose path starts with `/api/v1/dry-run/`.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct DryRun {
+    pub findings: Vec<ChangeFinding>,
+    /// The value of the parameter `confirm` that allows these findings and no more. Join several with commas.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub confirm: String,
+}
+
+impl DryRun {
+    #[must_use]
+    pub fn of(findings: Vec<ChangeFinding>) -> Self {
+        DryRun { confirm: Consent::to_plan(&findings).to_string(), findings }
+    }
+
+    /// Adds the plan of a later step.
+    pub fn extend(&mut self, step: DryRun) {
+        self.findings.extend(step.findings);
+        *self = DryRun::of(std::mem::take(&mut self.findings));
+    }
+}
 
 /// By default, only a change without harm may proceed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -1,6 +1,6 @@
 //! Device sheets: CSV files or workbooks with client ids, credentials and labels.
 
-use crate::{findings::DryRun, identities::Imported};
+use crate::{consent::DryRun, identities::Imported};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

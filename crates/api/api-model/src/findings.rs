@@ -1,6 +1,5 @@
 //! What the check of a change reports.
 
-use crate::consent::Consent;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
@@ -84,28 +83,5 @@ impl fmt::Display for ChangeFinding {
         f.write_str(&self.severity)?;
         let parts = [(": ", &self.section), (".", &self.name), (": ", &self.field), (": ", &self.message)];
         parts.iter().filter(|(_, text)| !text.is_empty()).try_for_each(|(before, text)| write!(f, "{before}{text}"))
-    }
-}
-
-/// The plan of a change. It is the response to a change whose path starts with `/api/v1/dry-run/`.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
-pub struct DryRun {
-    pub findings: Vec<ChangeFinding>,
-    /// The value of the parameter `confirm` that allows these findings and no more. Join several with commas.
-    #[serde(default)]
-    #[schema(required = true)]
-    pub confirm: String,
-}
-
-impl DryRun {
-    #[must_use]
-    pub fn of(findings: Vec<ChangeFinding>) -> Self {
-        DryRun { confirm: Consent::to_plan(&findings).to_string(), findings }
-    }
-
-    /// Adds the plan of a later step.
-    pub fn extend(&mut self, step: DryRun) {
-        self.findings.extend(step.findings);
-        *self = DryRun::of(std::mem::take(&mut self.findings));
     }
 }

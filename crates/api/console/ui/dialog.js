@@ -143,7 +143,8 @@ export function DeleteButton({ path, what, effect, needs = "admin", label = "Del
   let confirmation = "";
   /** @param {Api.DryRun} plan */
   const onShown = ({ confirm }) => {
-    confirmation = query({ confirm });
+    // A backlog keeps growing while the dialog is open.
+    confirmation = query({ confirm: confirm.replace(/records_discarded:\d+/, "records_discarded") });
   };
 
   const submit = async () => {

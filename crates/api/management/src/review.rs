@@ -103,6 +103,11 @@ impl<'a> Review<'a> {
         if !self.has_own_plan.get()
             && let Err(missing) = self.consent().spend(self.findings())
         {
+            // Consent would not help a change that the cluster refuses.
+            if let refused @ ClusterOutcome::Refused(_) = self.apply_to_copy(request)? {
+                return Ok(refused);
+            }
+
             self.rejection.set(Some(DetailedProblem::from(missing).followed_by("this request changed nothing")));
             return Err(ChangeUnavailable);
         }
@@ -122,9 +127,13 @@ impl<'a> Review<'a> {
             return InRuntime { runtime: &deps.runtime, future: pin!(deps.access.change(request)) }.await;
         }
 
+        self.apply_to_copy(request)
+    }
+
+    fn apply_to_copy(&self, request: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {
         let mut scratch = self.scratch.borrow_mut();
         if scratch.is_none() {
-            deps.access.inspect_state(&mut |state| *scratch = Some(Box::new(state.clone())));
+            self.worker.deps.access.inspect_state(&mut |state| *scratch = Some(Box::new(state.clone())));
         }
 
         let state = scratch.as_mut().ok_or(ChangeUnavailable)?;

@@ -41,7 +41,9 @@ pub(crate) fn is_scientific_notation(cell: &str) -> bool {
 
 fn is_total(cell: &str) -> bool {
     let label = cell.rsplit_once([':', ' ']).filter(|(_, count)| is_number(count)).map_or(cell, |(label, _)| label);
-    TOTAL_LABELS.contains(&column_key(label).as_str())
+    let before_count = cell.split_once(": ").map(|(label, _)| label);
+
+    [label].into_iter().chain(before_count).any(|label| TOTAL_LABELS.contains(&column_key(label).as_str()))
 }
 
 fn is_number(text: &str) -> bool {
@@ -93,7 +95,9 @@ mod tests {
 
     #[test]
     fn rounded_numbers_formulas_and_totals_are_recognized_and_similar_ids_are_not() {
-        for cell in ["8.61234E+14", "8,61234e+14", "1E+15", "#N/A", "=\"007\"", "Total: 2", "Grand total:"] {
+        for cell in
+            ["8.61234E+14", "8,61234e+14", "1E+15", "#N/A", "=\"007\"", "Total: 2", "Total: 2 devices", "Grand total:"]
+        {
             assert!(spreadsheet_artifact(cell).is_some(), "{cell}");
         }
         for cell in ["356,938,035", "356938.00", "42,0", "1.234.567,00", "356 938 035", "35,69,38,035", "2026-03-01"] {

@@ -198,6 +198,9 @@ impl<'a> Draft<'a> {
             _ => (Condition::Always, ManagedChange::ChangeResources(ResourceBatch(changes))),
         };
 
+        // Whoever removes a webhook asks that nothing more is sent to it.
+        call.review.accept(rollcall_api_model::RECORDS_DISCARDED, true);
+
         let result = call.in_runtime(operations.submit(only_if, change)).await;
         result.map_err(|error| match error {
             ResourceError::Refused(ClusterRefusal::ConditionFailed) => {

@@ -119,7 +119,7 @@ pub(super) async fn of_deleted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
 
         if queued > 0 {
             let message = format!("the queued messages of its sessions ({queued}) are discarded");
-            findings.push(ChangeFinding::warning(RECORDS_DISCARDED, USERS, name, message).harming(1));
+            findings.push(ChangeFinding::warning(RECORDS_DISCARDED, USERS, name, message).harming(queued));
         }
     }
 

@@ -75,12 +75,18 @@ pub(crate) async fn run(worker: &Worker, changes: ChangeSet, timeout: Duration) 
     let search_slots = worker.search_slots.clone();
     let live = Live { deps, search_slots, deadline: Instant::now() + timeout };
     let mut task = JoinSet::new();
-    task.spawn_on(report(live, Arc::new(changes)), &worker.deps.runtime);
+    let changes = Arc::new(changes);
+    task.spawn_on(report(live, Arc::clone(&changes)), &worker.deps.runtime);
 
-    match task.join_next().await {
-        Some(Ok(Some(report))) => report,
-        _ => Report { findings: vec![not_checked("", "", "the change")], ..Report::default() },
+    if let Some(Ok(Some(report))) = task.join_next().await {
+        return report;
     }
+
+    // A failed check must not waive a consent.
+    let mut findings = vec![not_checked("", "", "the change")];
+    findings.extend(changes.may_discard().then(|| resources::uncounted_records("", "")));
+    findings.extend(changes.lifted_confinements().into_iter().map(openings::of_lifted_confinement));
+    Report { findings, ..Report::default() }
 }
 
 /// Returns the findings about the client ids of a stored fleet. It runs on the node's runtime too.

@@ -129,7 +129,6 @@ async fn of_deletion(live: &Live, changes: &ChangeSet, key: &ResourceKey, body: 
     }
 }
 
-/// The count of the finding is that of the backlogs, because a backlog keeps growing after its preview.
 async fn of_backlog(live: &Live, changes: &ChangeSet, key: &ResourceKey) -> Option<ChangeFinding> {
     let Some(Backlog { records, is_draining, .. }) =
         live.query(backlog(&*live.deps.integration, &key.kind, &key.name)).await
@@ -139,7 +138,7 @@ async fn of_backlog(live: &Live, changes: &ChangeSet, key: &ResourceKey) -> Opti
 
     let is_delivered = records == 0 || (changes.awaits_delivery && is_draining);
     let message = format!("its undelivered records ({records}) are discarded");
-    (!is_delivered).then(|| about(key, RECORDS_DISCARDED, message).harming(1))
+    (!is_delivered).then(|| about(key, RECORDS_DISCARDED, message).harming(records))
 }
 
 pub(super) fn uncounted_records(section: &str, name: &str) -> ChangeFinding {

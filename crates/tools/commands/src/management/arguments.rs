@@ -38,9 +38,9 @@ impl<T: Args> Removal<T> {
 }
 
 // The flags that confirm what a change of policies does beyond its purpose.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct PolicyConsentArguments {
-    /// Confirm that clients lose access through an allow policy.
+    /// Confirm that clients lose access through allow policies or imported ones.
     #[arg(long, short)]
     yes: bool,
     /// Confirm that clients that a policy confined get `default_policy`, and with it every topic.

@@ -145,7 +145,7 @@ fn a_confirmed_plan_limits_its_change() {
     let moves = "Client ID,property.site\na,bergen\nb,bergen";
     assert_error(&post("device-sheets", moves), 409, "consent_required");
     let shown = parsed(&post("device-sheets/check", moves))["plan"]["confirm"].clone();
-    assert_eq!(shown, "fleet_left:1,devices_updated:2");
+    assert_eq!(shown, "devices_updated:2,fleet_left:1");
 
     put("device-identities/b", &at_site("oslo"));
     assert_error(&post("device-sheets?confirm=fleet_left:1,devices_updated:2", moves), 409, "removes 2 devices");

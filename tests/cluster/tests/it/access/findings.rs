@@ -74,15 +74,24 @@ fn a_policy_change(cluster: &Cluster, effect: &str, topics: &[&str], expected: &
         USER.0
     );
 
-    let ways = [
+    let mut ways = vec![
         Way::Api("PUT", "policies/p", policy(topics)),
         Way::Api("POST", "policy-changes", json!({"set": [policy(topics)]})),
-        Way::Api("POST", "policies", json!({"prefix": "p", "policies": [policy(topics)], "replace": true})),
         Way::Command("policies set FILE", policy(topics).to_string()),
         Way::Command("apply FILE", manifest),
     ];
 
     let prepare = || send(cluster, "POST", "policy-changes", &json!({"set": [policy(&["old"])], "place": 0}));
+
+    // Nobody has written the policies of an import, so even one that denies needs consent.
+    let import = json!({"prefix": "p", "policies": [policy(topics)], "replace": true});
+    if effect == "deny" {
+        prepare();
+        assert!(call(cluster, (0, ADMIN), "POST", "policies", &import).text().contains("consent_required"));
+    } else {
+        ways.push(Way::Api("POST", "policies", import));
+    }
+
     assert_same(cluster, prepare, &ways, expected);
 
     send(cluster, "DELETE", "policies/p", &Value::Null);
@@ -130,6 +139,19 @@ fn a_deleted_user(cluster: &Cluster) {
         let refusal = call(cluster, (0, ADMIN), way.0, way.1, &way.2).text();
         assert!(refusal.contains("(3)") && refusal.contains("--discard-records"), "{refusal}");
     }
+
+    let users = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&users, "username,password\nnewcomer,a-long-secret").unwrap();
+    let import = ["import", "users", users.path().to_str().unwrap(), "--prune"];
+    let (code, text) = outcome(cli(cluster, (0, ADMIN), &import).output());
+    assert!(code == Some(1) && text.contains("--discard-records") && text.contains("nothing was imported"), "{text}");
+    assert_eq!(call(cluster, (0, ADMIN), "GET", "users/newcomer", &Value::Null).status, 404);
+
+    let confirm = parsed(&call(cluster, (0, ADMIN), "DELETE", "dry-run/users/seller", &Value::Null))["confirm"].clone();
+    publish(cluster, 0, "queued", 1, 3..4);
+    let outdated = format!("users/seller?confirm={}", confirm.as_str().unwrap());
+    assert!(call(cluster, (0, ADMIN), "DELETE", &outdated, &Value::Null).text().contains("plan_changed"));
+
     send(cluster, "DELETE", "users/seller?confirm=records_discarded", &Value::Null);
 }
 

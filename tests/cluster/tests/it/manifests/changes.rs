@@ -78,7 +78,7 @@ impl World {
         assert!(self.apply(0, "--prune none.toml", 1).contains("add an empty [rules]"));
         assert!(
             self.apply(0, "none.toml --prune=rules,sinks", 1)
-                .contains("none.toml:1: sinks.hook: pruning it would discard")
+                .contains("none.toml:1: sinks.hook: its undelivered records")
         );
         assert!(self.apply(0, "none.toml --prune=rules,sinks --discard-records", 0).contains("are discarded"));
     }

@@ -1,9 +1,12 @@
 //! The options of `rollcall import`.
 
-use crate::management::{arguments::ManagementArguments, devices::transfer};
+use crate::management::{
+    arguments::{ManagementArguments, PolicyConsentArguments},
+    devices::transfer,
+};
 use crate::mqtt::retained::OtherBrokerArguments;
 use clap::{ArgGroup, Args, Subcommand};
-use rollcall_api_model::{CLIENTS_AFFECTED, Consent, RECORDS_DISCARDED};
+use rollcall_api_model::{Consent, RECORDS_DISCARDED};
 use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
@@ -48,17 +51,16 @@ pub(crate) struct ConflictArguments {
     /// Import even if existing allow policies come first and may grant the imported users more.
     #[arg(long)]
     pub(super) keep_policies: bool,
-    /// Confirm that connected clients lose access through the imported policies.
-    #[arg(long, short)]
-    pub(super) yes: bool,
     /// Also prune users and bridges that have undelivered messages.
     #[arg(long, requires = "prune")]
     pub(super) discard_records: bool,
+    #[command(flatten)]
+    pub(super) confirmed: PolicyConsentArguments,
 }
 
 impl ConflictArguments {
     pub(super) fn consent(&self) -> Consent {
-        Consent::default().accepting(CLIENTS_AFFECTED, self.yes).accepting(RECORDS_DISCARDED, self.discard_records)
+        self.confirmed.consent().accepting(RECORDS_DISCARDED, self.discard_records)
     }
 }
 

@@ -47,6 +47,11 @@ impl Cluster {
         Cluster { api: self.api.quiet(), dry_run: self.dry_run }
     }
 
+    /// Returns a client that changes and reports nothing.
+    pub(super) fn rehearsal(&self) -> Cluster {
+        Cluster { dry_run: true, ..self.unreported() }
+    }
+
     /// Returns `None` for 404.
     pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Failure> {
         match retry(|| self.api.get(path)) {

@@ -27,7 +27,13 @@ pub fn run(command: &ImportCommand) -> Result<(), Failure> {
         ImportCommand::Emqx(arguments) => import_emqx(arguments),
         ImportCommand::Users(arguments) => {
             let UsersArguments { replace, prune, discard_records, .. } = *arguments;
-            let conflicts = ConflictArguments { replace, prune, discard_records, keep_policies: false, yes: false };
+            let conflicts = ConflictArguments {
+                replace,
+                prune,
+                discard_records,
+                keep_policies: false,
+                confirmed: Default::default(),
+            };
             import(rollcall_import::users::plan(&Disk, &arguments.file)?, &conflicts, &arguments.target)
         }
         ImportCommand::Certificates(arguments) => certificates::import(arguments),

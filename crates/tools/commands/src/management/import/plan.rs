@@ -3,7 +3,7 @@
 use super::{
     arguments::ConflictArguments,
     cluster::Cluster,
-    prune::{check_all_users_known, prune},
+    prune::{check_all_users_known, check_deletions, prune},
     summary::Summary,
     users,
 };
@@ -39,6 +39,10 @@ fn send_all(
 ) -> Result<(), Failure> {
     if conflicts.prune {
         check_all_users_known(plan, summary)?;
+    }
+
+    if conflicts.prune && !conflicts.discard_records && !cluster.dry_run {
+        check_deletions(cluster, plan, &conflicts.consent())?;
     }
 
     let stored: Policies =

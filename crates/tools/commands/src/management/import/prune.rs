@@ -7,7 +7,7 @@ use rollcall_import::{
     Location, Plan, Severity,
     mosquitto::{is_bridge_resource, is_earlier_import},
 };
-use rollcall_terminal::failure::Failure;
+use rollcall_terminal::{failure::Failure, output::printable};
 use std::collections::HashSet;
 
 /// The maximum page size of `GET /users`.
@@ -26,6 +26,21 @@ pub(super) fn check_all_users_known(plan: &Plan, summary: &Summary) -> Result<()
         ))),
         None => Ok(()),
     }
+}
+
+/// Fails if the cluster would reject a deletion. Call it before the import too.
+pub(super) fn check_deletions(cluster: &Cluster, plan: &Plan, consent: &Consent) -> Result<(), Failure> {
+    let mut rehearsed = Summary::default();
+    prune(&cluster.rehearsal(), plan, &[], consent, &mut rehearsed)?;
+
+    let rejected = rehearsed.report.findings().into_iter().filter(|finding| finding.severity == Severity::Skipped);
+    let mut causes: Vec<String> = rejected.map(|finding| printable(&finding.reason).into_owned()).collect();
+    if causes.is_empty() {
+        return Ok(());
+    }
+
+    causes.push("nothing was imported".to_owned());
+    Err(Failure::from_messages(causes))
 }
 
 /// A bridge that is still in the files keeps the parts of its earlier import until they are replaced and empty.

@@ -19,7 +19,7 @@ fn a_policy_with_a_variable_isolates_its_devices_but_no_backend() {
     let allow = |name: &str, username: &str, topic: &str| {
         let actions = ["connect", "pub", "sub"];
         let policy = json!({"effect": "allow", "username": username, "actions": actions, "resources": [topic]});
-        change(&cluster, "PUT", &format!("policies/{name}"), &policy);
+        change(&cluster, "PUT", &format!("policies/{name}?confirm=clients_affected"), &policy);
     };
     allow("meters", "meter-*", "meters/${Username}/#");
     allow("backend", "backend", "meters/#");
