@@ -3,7 +3,7 @@
 use super::{
     Api,
     arguments::{ManagementArguments, WaitArguments, node_name},
-    membership::poll_until_done,
+    polling::poll_until_done,
 };
 use clap::Args;
 use rollcall_api_model::{FaultTolerance, StopCheck};

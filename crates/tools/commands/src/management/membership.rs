@@ -1,21 +1,15 @@
 //! Implements `rollcall join` and `rollcall leave`. A node joins automatically by contacting its seed nodes, so `join`
 //! waits until it has joined, or reports why it is refused. `leave` requests a node's removal and can wait for it.
 
-use super::{Api, fault_tolerance};
-use crate::management::arguments::{JoinArguments, LeaveArguments, WaitArguments};
+use super::{Api, fault_tolerance, polling::poll_until_done};
+use crate::management::arguments::{JoinArguments, LeaveArguments};
 use rollcall_api_model::{Alarms, Cluster, Node, Partition, Partitions};
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
 use serde_json::json;
-use std::{
-    cell::OnceCell,
-    thread,
-    time::{Duration, Instant},
-};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+use std::cell::OnceCell;
 
 /// Describes why replicas may be unable to move, if a member that stays in the cluster is down.
 pub(super) fn waiting_for_down_members(cluster: &Cluster) -> Option<String> {
@@ -104,35 +98,6 @@ fn leave_warnings(name: &str, cluster: &Cluster) -> Vec<String> {
 
     let blocked = cluster.members.iter().any(|member| member.leaving).then(|| waiting_for_down_members(cluster));
     too_few.into_iter().chain(blocked.flatten()).collect()
-}
-
-/// Calls `look` repeatedly until it returns `None`. Until then it returns a description of what is still pending, which
-/// is printed whenever it changes. Errors are retried until the timeout, because an unreachable node may recover.
-pub(super) fn poll_until_done(
-    arguments: &WaitArguments,
-    look: impl Fn() -> Result<Option<String>, Failure>,
-) -> Result<(), Failure> {
-    let until = Instant::now() + Duration::from_secs(arguments.timeout_s);
-    let mut last_printed = String::new();
-    loop {
-        let waits = match look() {
-            Ok(None) => return Ok(()),
-            Ok(Some(waits)) => waits,
-            Err(failure) => failure.messages().join("; "),
-        };
-
-        if waits != last_printed {
-            output::print_stderr(&waits);
-            last_printed = waits;
-        }
-
-        if Instant::now() + POLL_INTERVAL > until {
-            return Err(Failure::new(format!("timed out after {} s: {last_printed}", arguments.timeout_s)));
-        }
-
-        #[allow(clippy::disallowed_methods, reason = "polls another process, which sends no change notifications")]
-        thread::sleep(POLL_INTERVAL);
-    }
 }
 
 /// Describes what the join is still waiting for. Returns `None` once the node has joined.

@@ -31,6 +31,7 @@ pub mod membership;
 pub mod node_status;
 pub mod policies;
 mod policy_report;
+mod polling;
 mod progress;
 pub mod rebalance;
 mod received;

@@ -3,7 +3,8 @@
 use super::{
     Api, Method,
     arguments::{ManagementArguments, WaitArguments},
-    membership::{poll_until_done, waiting_for_down_members},
+    membership::waiting_for_down_members,
+    polling::poll_until_done,
 };
 use clap::Args;
 use rollcall_api_model::{Cluster, Partition, Partitions, ReplicaCount};

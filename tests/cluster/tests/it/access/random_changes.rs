@@ -1,6 +1,7 @@
 //! Seeded random changes of identities, passwords and policies, some of them concurrent, under connected devices.
 //!
-//! A change does what its plan showed, and one without consent cuts off no device.
+//! A change does what its plan showed, and one without consent cuts off no device. `ROLLCALL_TEST_SEED` sets
+//! another seed.
 
 use super::confinement::use_default_policy;
 use super::postgres_logins::one_node;
@@ -12,12 +13,14 @@ use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::mqtt::{Connection, Refused, Version};
 use rollcall_test_cluster::{Cluster, deadline, http};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 /// Client ids and their users. A finding quotes all five.
 const DEVICES: [(&str, &str); 5] = [("d0", "shared"), ("d1", "shared"), ("d2", "u2"), ("d3", "u3"), ("d4", "u4")];
 const PASSWORD: &str = "a-long-secret";
-const ROUNDS: usize = 60;
+/// A run continues until it has had every kind of outcome.
+const ROUNDS: RangeInclusive<usize> = 50..=500;
+const OUTCOME_KINDS: usize = 6;
 /// The effects that a comparison of the identities shows.
 const EFFECTS: [&str; 5] = ["devices_created", "devices_updated", "devices_disabled", "labels_removed", "fleet_left"];
 
@@ -259,7 +262,11 @@ fn a_change_does_what_its_plan_showed_and_no_harm_without_consent() {
 
     let mut random = Random(size("ROLLCALL_TEST_SEED").unwrap_or(1) as u64);
     let mut outcomes = BTreeMap::<&str, usize>::new();
-    for _ in 0..size("ROLLCALL_TEST_ROUNDS").unwrap_or(ROUNDS) {
+    for number in 0..*ROUNDS.end() {
+        if number >= *ROUNDS.start() && outcomes.len() == OUTCOME_KINDS {
+            break;
+        }
+
         assert!(connections.iter().all(Option::is_some));
         let (accepted, outcome) = round(&cluster, &mut random);
         *outcomes.entry(outcome).or_default() += 1;
@@ -280,5 +287,5 @@ fn a_change_does_what_its_plan_showed_and_no_harm_without_consent() {
         }
     }
 
-    assert_eq!(outcomes.len(), 6, "some kind of outcome did not occur: {outcomes:?}");
+    assert_eq!(outcomes.len(), OUTCOME_KINDS, "some kind of outcome did not occur: {outcomes:?}");
 }

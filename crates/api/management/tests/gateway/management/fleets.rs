@@ -275,6 +275,19 @@ fn retiring_needs_an_operator_and_one_selection_and_is_audited() {
 }
 
 #[test]
+fn retiring_selects_no_more_than_its_preview() {
+    let (running, mut admin) = with_trucks();
+    let mut retire = |shown: usize| {
+        let path = format!("/api/v1/fleets/trucks/retire?confirm=devices_retired:{shown}");
+        admin.put("POST", &path, GOOD, r#"{"offline_for_s":9}"#).status()
+    };
+
+    assert_eq!(retire(DEVICES.len() - 1), 409);
+    assert!(running.world.fleets.retirements.lock().is_empty());
+    assert_eq!(retire(DEVICES.len()), 200);
+}
+
+#[test]
 fn retiring_outlasts_an_election_and_names_the_skipped_ids() {
     let (running, mut admin) = with_trucks();
     for (body, expected) in [
