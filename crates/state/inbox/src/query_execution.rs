@@ -31,7 +31,7 @@ impl InboxState {
     pub fn counts(&self) -> InboxStats {
         InboxStats {
             sessions: self.clients.len() as u64,
-            offline_sessions: self.queues.expiry_index.len() as u64,
+            offline_sessions: (self.clients.len() - self.queues.attachments.len()) as u64,
             offline_subscriptions: self.routing.filters.offline_subscriptions,
             messages: self.queues.needed.deliveries(),
             bytes: self.budget().group_bytes(),

@@ -34,13 +34,17 @@ const SWEEP_INTERVAL_MS: u64 = 1000;
 /// The deduplication id of a message that is not checked for duplicates.
 pub(crate) const NO_DEDUPLICATION_ID: u64 = 0;
 
+/// The session expiry interval that MQTT defines as unlimited.
+const NEVER_EXPIRES_S: u32 = u32::MAX;
+
 /// The indexes over the queues of a [`Snapshot`]. Its methods change both together.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Queues {
     pub(crate) attachments: BTreeMap<Attachment, Slot>,
     pub(crate) changed_attachments: BTreeMap<NodeId, ChangeWindow<Attachment>>,
     pub(crate) needed: NeededMessages,
-    /// The inboxes of offline clients, sorted by the next expiry of the session or one of its messages.
+    /// The inboxes of offline clients, sorted by the next expiry of the session or one of its messages. Those in
+    /// which nothing ever expires are omitted, because a fleet has millions of them.
     pub(crate) expiry_index: SortedList<(ClusterTime, Slot)>,
     /// For each shared subscription, the offline members that hold messages which could move to another member.
     pub(crate) offline_backlogs: BTreeMap<Arc<str>, BTreeSet<Slot>>,
@@ -258,7 +262,9 @@ impl Queues {
             }
         }
 
-        self.expiry_index.insert((inbox.next_expiry_at, slot));
+        if inbox.expiry_s != NEVER_EXPIRES_S || inbox.next_expiry_at < inbox.ends_at {
+            self.expiry_index.insert((inbox.next_expiry_at, slot));
+        }
     }
 
     /// Called after a message was removed from an inbox. If it was the inbox's last movable message of a shared
@@ -284,9 +290,10 @@ impl Queues {
 
     /// Removes an inbox from the expiry index and from the index of shared subscription backlogs.
     pub(crate) fn unindex_offline(&mut self, inboxes: &Slots, slot: Slot) {
-        let Some(inbox) = inboxes.get(slot) else { return };
-        let was_indexed = self.expiry_index.remove(&(inbox.next_expiry_at, slot));
-        if !was_indexed || self.offline_backlogs.is_empty() {
+        let Some(inbox) = inboxes.get(slot).filter(|inbox| inbox.connection.is_none()) else { return };
+
+        self.expiry_index.remove(&(inbox.next_expiry_at, slot));
+        if self.offline_backlogs.is_empty() {
             return;
         }
 

@@ -51,3 +51,17 @@ fn the_stored_bytes_of_an_extension_do_not_change() {
     let step = Step::Maintenance(EXTEND);
     hold_in(10, "extend-sessions", &[("step", step)]);
 }
+
+#[test]
+fn a_session_without_an_end_is_swept_only_for_its_messages() {
+    let mut world = World::default();
+    disconnect(&mut world, "car", u32::MAX);
+    assert_eq!((world.state.next_expiry(), world.state.counts().offline_sessions), (None, 1));
+
+    world.publish(expiring(publish("t", "brief", AtLeastOnce), 5));
+    world.publish(publish("t", "kept", AtLeastOnce));
+    assert!(world.reloaded().next_expiry().is_some());
+
+    assert_eq!(sessions_at(&mut world, 600_000), 1);
+    assert_eq!((world.inbox("car").as_str(), world.state.next_expiry()), ("1:kept", None));
+}
