@@ -1,6 +1,6 @@
 // Modal dialogs: forms, confirmations and read-only details. One is open at a time.
 
-import { ApiError, reload, query, request } from "../api/http.js";
+import { ApiError, query, reload, request } from "../api/http.js";
 import { route } from "../router.js";
 import { Fields } from "./fields.js";
 import { DeletionFindings, findingNotices, hasDryRun } from "./findings.js";

@@ -49,7 +49,7 @@ function toPolicy({ name, effect, actions, resources, username, client_id, ip, q
   };
 }
 
-/** @type {(name: string, place: number, confirmed: string) => Promise<null>} */
+/** @type {(name: string, place: number, confirmed: Query) => Promise<null>} */
 const putPlace = (name, place, confirmed) =>
   request(`policies/${segment(name)}/place${confirmed}`, { method: "PUT", body: { place } });
 
