@@ -9,7 +9,7 @@ use crate::step::{Step, StepTimeout};
 
 /// CI skips these slow tests, and runs the same faults in the simulation, on a smaller cluster or with fewer seeds.
 /// `verify` and the campaign run them.
-const LONG_TESTS: [&str; 60] = [
+const LONG_TESTS: [&str; 64] = [
     "upgrade::policies::",
     "fleet_mutants::",
     "seeds::no_seed_breaks_a_promise",
@@ -71,6 +71,11 @@ const LONG_TESTS: [&str; 60] = [
     "three_hundred_clients_of_a_dead_node",
     "two_disconnected_nodes_relay_through",
     "a_short_disk_stall_disconnects_no_client",
+    // Shorter mutants and searches of the same kind run.
+    "a_feed_that_silently_skips_entries_is_found",
+    "a_node_that_never_registers_again_is_found",
+    "no_retired_incarnation_serves_however_the_node_returns",
+    "no_retired_incarnation_serves_while_the_lease_changes",
     // Each takes about a minute, and shorter tests cover its parts.
     "a_node_with_a_damaged_log_never_leads",
     "daily_work_needs_only_the_command_line",

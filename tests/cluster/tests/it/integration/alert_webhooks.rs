@@ -41,7 +41,7 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
     assert_eq!(received(2), ["Test of alert rule down", "truck-1: offline for 1 s"]);
     assert!(!get(&cluster, 0, "sinks/down").to_string().contains("hidden"));
 
-    run("set down --fleet trucks --offline-for 1h --dry-run", 0, "its open alerts (1) are cleared, and raised again");
+    run("set down --fleet trucks --offline-for 1h --dry-run", 0, "its open alerts (1) stay open if they still hold");
     run("remove down --dry-run", 0, "its webhook is not notified");
     run(&format!("{set} --header X-Other:1 --dry-run"), 0, "not given again (1) are removed");
 
