@@ -7,6 +7,8 @@ use std::{borrow::Borrow, fmt};
 
 /// The maximum length of a client id, set by MQTT's two-byte length prefix (MQTT 5.0, 1.5.4).
 pub const CLIENT_ID_BYTES_MAX: usize = 65_535;
+/// The session expiry interval that means "never expires" (MQTT 5.0, 3.1.2.11.2).
+pub const SESSION_NEVER_EXPIRES_S: u32 = u32::MAX;
 
 /// A valid MQTT client id: 1 to 65,535 bytes of UTF-8 without U+0000. Cloning is cheap. Ids of up to 23 bytes, the
 /// common case, are stored inline, so lookups compare them without following a pointer.

@@ -22,7 +22,7 @@ mod subscription;
 mod time;
 mod topic;
 
-pub use client::{CLIENT_ID_BYTES_MAX, ClientId, ClientIdError, Protocol, partition_of};
+pub use client::{CLIENT_ID_BYTES_MAX, ClientId, ClientIdError, Protocol, SESSION_NEVER_EXPIRES_S, partition_of};
 pub use destination::Destination;
 pub use envelope::{EncodedRecord, Envelope, Record};
 pub use expiry_extension::ExpiryExtension;

@@ -35,7 +35,7 @@ pub struct UnpackedConnectionDetails {
     pub username: Box<str>,
     /// `address:port` of the client.
     pub peer: Box<str>,
-    /// Session expiry in seconds after the disconnect, or [`crate::SESSION_NEVER_EXPIRES_S`].
+    /// Session expiry in seconds after the disconnect, or [`rollcall_types::SESSION_NEVER_EXPIRES_S`].
     pub session_expiry_s: u32,
     /// Effective keep-alive in seconds; 0 disables it.
     pub keep_alive_s: u16,

@@ -51,7 +51,7 @@ pub use location::Location;
 pub use outcome::{Outcome, Refusal, ReplacedClaim, Status};
 pub use owed_wills::{OWED_WILLS_PER_CLIENT_MAX, OwedSelection, OwedWills};
 pub use page::{ClientFilter, ClientPage, ClientPageLimits, ClientSummary, Clients, PageCursor};
-pub use record::{Offline, Record, SESSION_NEVER_EXPIRES_S};
+pub use record::{Offline, Record};
 pub use search::{ClientSearch, ClientSort, FoundClient};
 pub use state::{PartitionState, SessionEpochs};
 pub use takeover_wills::{

@@ -2,11 +2,10 @@
 //! partition holds one in memory for every client.
 
 use crate::{ClaimDetails, ConnectionDetails, ReplacedClaim, Status};
-use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, OperationNumber, Owner, Protocol, Will};
+use rollcall_types::{
+    ClientId, ClusterTime, DisconnectReason, Epoch, OperationNumber, Owner, Protocol, SESSION_NEVER_EXPIRES_S, Will,
+};
 use serde::{Deserialize, Serialize};
-
-/// The session expiry interval that means "never expires" (MQTT 5.0, 3.1.2.11.2).
-pub const SESSION_NEVER_EXPIRES_S: u32 = u32::MAX;
 
 const MS_PER_S: u64 = 1000;
 

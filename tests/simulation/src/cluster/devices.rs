@@ -9,8 +9,7 @@ use crate::{
     world::{World, chance::Chance, journal::Journal},
 };
 use rollcall_contracts::PresenceStore as _;
-use rollcall_presence::SESSION_NEVER_EXPIRES_S;
-use rollcall_types::{ClientId, Message, MessageProperties, QoS, Will};
+use rollcall_types::{ClientId, Message, MessageProperties, QoS, SESSION_NEVER_EXPIRES_S, Will};
 
 /// Shortest and longest wait of a device for CONNACK.
 const PATIENCE_MS: (Ms, Ms) = (20, 8000);

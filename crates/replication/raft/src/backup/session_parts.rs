@@ -9,14 +9,12 @@ use rollcall_inbox::{
     InboxQueryResponse, InboxReadRequest, InboxState, Item, LogPosition, Query, Reader, Restore, RestoredDelivery,
     RestoredSession, SessionView, SourceState, SpoolId, Subscription, mark_suspended,
 };
-use rollcall_types::{ClientId, Message, WallTime};
+use rollcall_types::{ClientId, Message, SESSION_NEVER_EXPIRES_S, WallTime};
 use serde::Serialize;
 use std::{collections::VecDeque, sync::Arc};
 
 /// The number of sessions, or of queued messages of one inbox, that one read of the state returns.
 const PAGE_SIZE: u32 = 1024;
-/// The session expiry interval that means "never expires" (MQTT 5.0, 3.1.2.11.2).
-const NEVER_EXPIRES_S: u32 = u32::MAX;
 
 /// A message that is queued in one inbox.
 struct QueuedMessage {
@@ -220,7 +218,7 @@ pub fn decode_sessions_part(bytes: &[u8], now: WallTime) -> Result<(Restore, [us
 
     // Two clusters share no other clock.
     let passed_ms = now.unix_ms().saturating_sub(at.unix_ms());
-    for session in part.sessions.iter_mut().filter(|session| session.expiry_s != NEVER_EXPIRES_S) {
+    for session in part.sessions.iter_mut().filter(|session| session.expiry_s != SESSION_NEVER_EXPIRES_S) {
         session.expires_in_ms = session.expires_in_ms.saturating_sub(passed_ms);
     }
 

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rollcall_search::SortedList;
-use rollcall_types::{ClientId, ClusterTime, LogIndex, NodeId};
+use rollcall_types::{ClientId, ClusterTime, LogIndex, NodeId, SESSION_NEVER_EXPIRES_S};
 
 use crate::command::{Attachment, Progress};
 use crate::loss_reason::LossReason;
@@ -33,9 +33,6 @@ const SWEEP_INTERVAL_MS: u64 = 1000;
 
 /// The deduplication id of a message that is not checked for duplicates.
 pub(crate) const NO_DEDUPLICATION_ID: u64 = 0;
-
-/// The session expiry interval that MQTT defines as unlimited.
-const NEVER_EXPIRES_S: u32 = u32::MAX;
 
 /// The indexes over the queues of a [`Snapshot`]. Its methods change both together.
 #[derive(Clone, Debug, Default)]
@@ -262,7 +259,7 @@ impl Queues {
             }
         }
 
-        if inbox.expiry_s != NEVER_EXPIRES_S || inbox.next_expiry_at < inbox.ends_at {
+        if inbox.expiry_s != SESSION_NEVER_EXPIRES_S || inbox.next_expiry_at < inbox.ends_at {
             self.expiry_index.insert((inbox.next_expiry_at, slot));
         }
     }

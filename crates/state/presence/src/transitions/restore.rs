@@ -4,10 +4,11 @@
 //! The caller reads the backup file and decides which parts to apply, and in which order.
 
 use crate::{
-    PartitionState, Record, RestoredInbox, SESSION_NEVER_EXPIRES_S, UnpackedConnectionDetails, record::Presence,
-    will_schedule::ScheduledWill,
+    PartitionState, Record, RestoredInbox, UnpackedConnectionDetails, record::Presence, will_schedule::ScheduledWill,
 };
-use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, NodeId, Owner, Protocol, Will};
+use rollcall_types::{
+    ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, NodeId, Owner, Protocol, SESSION_NEVER_EXPIRES_S, Will,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -8,13 +8,13 @@ use crate::{
 };
 use rollcall_presence::{
     Batch, ClaimDetails, ConnectionDetails, FEED_AGE_MS_MAX_DEFAULT, FeedEntry, MaintenanceStep, Operation, Outcome,
-    PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Refusal, ReplacedClaim,
-    SESSION_NEVER_EXPIRES_S, Transition, UnpackedConnectionDetails, invariants::check,
+    PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Refusal, ReplacedClaim, Transition,
+    UnpackedConnectionDetails, invariants::check,
 };
 use rollcall_test_stored_bytes::{decode, encode, hold, hold_in, hold_variants, stored_in};
 use rollcall_types::{
     ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, Message, MessageProperties, NodeId,
-    OperationNumber, PartitionId, Protocol, QoS, Will,
+    OperationNumber, PartitionId, Protocol, QoS, SESSION_NEVER_EXPIRES_S, Will,
 };
 
 const LIMITS: PartitionLimits = PartitionLimits { feed_entries_max: 6, feed_age_ms_max: FEED_AGE_MS_MAX_DEFAULT };
