@@ -119,6 +119,27 @@ fn a_second_worksheet_with_devices_is_not_ignored() {
 }
 
 #[test]
+fn an_open_document_has_the_ids_and_merged_cells_that_it_shows() {
+    let cell = |attributes: &str, shown: &str| {
+        format!("<table:table-cell {attributes}><text:p>{shown}</text:p></table:table-cell>")
+    };
+    let number = |value: &str, shown| cell(&format!(r#"office:value-type="float" office:value="{value}""#), shown);
+    let string = |shown| cell(r#"office:value-type="string""#, shown);
+
+    let rows = [
+        string("Client ID") + &string("Site"),
+        number("42", "MTR-00042") + &cell(r#"office:value-type="string" table:number-rows-spanned="2""#, "oslo"),
+        number("7", "007") + "<table:covered-table-cell/>",
+        number("1234567", "1,234,567"),
+        number("356938035643809", "3.57E+14"),
+        number("0", "0.00"),
+    ];
+    let (rows, errors) = read(&ods(&rows.map(|cells| format!("<table:table-row>{cells}</table:table-row>")).concat()));
+
+    assert_eq!(rows, ["2: MTR-00042 oslo", "3: 007 oslo", "4: 1234567", "5: 356938035643809", "6: 0"], "{errors}");
+}
+
+#[test]
 fn an_open_document_may_end_with_a_million_empty_rows() {
     let header = ods_row(1, r#"office:value-type="string"><text:p>Client ID</text:p></table:table-cell>"#, 1);
     let device = ods_row(1, r#"office:value-type="float" office:value="356938035643809"/>"#, 1);
