@@ -19,6 +19,7 @@ pub(super) enum Effect {
     KeyReplaced,
     SessionLost,
     FleetLeft(String),
+    ZerosLost,
     LabelsRemoved,
     Created,
     Updated,
@@ -115,6 +116,13 @@ fn finding(effect: &Effect, count: u64, examples: &[ClientId]) -> ChangeFinding 
         Effect::SessionLost => warning(
             "session_replaced",
             format!("this costs {devices} a persistent session with its queue, which belongs to the earlier user"),
+        ),
+        Effect::ZerosLost => warning(
+            "leading_zeros_lost",
+            format!(
+                "this creates {devices} beside known ones whose ids only have more leading zeros; \
+                 if a spreadsheet has removed them, format the column as text and enter the ids again"
+            ),
         ),
         Effect::FleetLeft(fleet) => warning("fleet_left", format!("this removes {devices} from the fleet {fleet:?}")),
     };

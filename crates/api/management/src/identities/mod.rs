@@ -4,6 +4,7 @@ pub(super) mod bulk;
 mod effects;
 mod harm;
 mod json;
+mod leading_zeros;
 mod plan;
 pub(super) mod sheet;
 

@@ -4,11 +4,12 @@
 use super::{
     effects::{CLIENT_CONCURRENCY, Changes, STATUS_BATCH_MAX, with_retries},
     harm::{self, Effect, Login, Tally},
+    leading_zeros::find_shortened,
 };
 use crate::call::Call;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rollcall_api_model::ChangeFinding;
-use rollcall_contracts::ControlError;
+use rollcall_contracts::{ControlError, OnlineStatus};
 use rollcall_fleets::Fleet;
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityState, PROPERTIES_MAX};
@@ -74,6 +75,11 @@ async fn of_batch(call: &Call<'_>, changes: &Changes, fleets: &[Fleet]) -> Resul
     let client_ids: Vec<ClientId> = changed.iter().map(|at| changes[*at].0.clone()).collect();
     let (statuses, _) = with_retries(|| deps.queries.statuses(client_ids.clone())).await?;
 
+    let is_new =
+        |(at, status): &(&usize, &OnlineStatus)| outcomes[**at] == IdentityOutcome::Created && status.epoch.is_none();
+    let new_ids = Vec::from_iter(changed.iter().zip(&statuses).filter(is_new).map(|(at, _)| &changes[*at].0));
+    let shortened = find_shortened(call, &new_ids).await?;
+
     let reads = stream::iter(changed.iter().zip(statuses)).map(|(at, status)| {
         let is_stored = outcomes[*at] == IdentityOutcome::Updated;
         with_retries(move || read_facts(call, &changes[*at], is_stored, status.epoch.is_some()))
@@ -98,6 +104,7 @@ async fn of_batch(call: &Call<'_>, changes: &Changes, fleets: &[Fleet]) -> Resul
 
         planned[at].effects = facts.effects(client_id, fleets);
         planned[at].effects.extend(lockout);
+        planned[at].effects.extend(shortened.contains(client_id).then_some(Effect::ZerosLost));
         planned[at].conflict = facts.misspelled_label(change);
         planned[at].stored = facts.before;
     }

@@ -182,3 +182,16 @@ fn a_removal_after_a_dry_run_spares_the_sessions_that_went_offline_since() {
 
     assert_eq!(remove(json!({"client_id": "till-*", "as_of": shown["as_of"]}))["examples"], json!(["till-1"]));
 }
+
+#[test]
+fn an_id_that_has_lost_its_leading_zeros_needs_consent() {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
+    let sheet = |ids: &[&str]| format!("Client ID;Site;Remarks\n{};oslo;\n", ids.join(";oslo;\n"));
+    assert_imports(&cluster, &sheet(&["00123", "7"]), &[], "2 created");
+    let _unlisted = cluster.connect(0, "0456");
+
+    let (code, output) = import(&cluster, &sheet(&["123", "456", "7", "8"]), &[]);
+    assert!(code == Some(1) && output.contains(r#"2 devices ("123", "456") beside known ones"#), "{output}");
+
+    assert_imports(&cluster, &sheet(&["123", "456", "7", "8"]), &["--yes"], "3 created");
+}
