@@ -3,7 +3,7 @@
 import { ApiError, query, reload, request } from "../api/http.js";
 import { route } from "../router.js";
 import { Fields } from "./fields.js";
-import { DeletionFindings, findingNotices, hasDryRun } from "./findings.js";
+import { DeletionFindings, findingNotices, forGrowingBacklog, hasDryRun } from "./findings.js";
 import { SubmitRow, useSubmit } from "./form.js";
 import { Button } from "./parts.js";
 import { html, useLayoutEffect, useRef, useState } from "./preact.js";
@@ -64,7 +64,7 @@ export function showDetails(title, content) {
  * @property {boolean} [danger]
  * @property {(values: Values) => Html} [footer] shown below the fields
  * @property {(values: Values) => Promise<Html>} [review] returns what the user must see before submitting these values
- * @property {(values: Values) => Promise<Api.DryRun>} [plan] runs first; the form shows it and waits if it does harm
+ * @property {(values: Values) => Promise<Api.DryRun | undefined>} [plan] runs first; the form shows it and waits if it does harm
  * @property {(values: Values, confirm?: string) => Promise<string | void>} submit returns the text of the toast; `confirm`
  *   limits the change to its plan
  */
@@ -143,8 +143,7 @@ export function DeleteButton({ path, what, effect, needs = "admin", label = "Del
   let confirmation = "";
   /** @param {Api.DryRun} plan */
   const onShown = ({ confirm }) => {
-    // A backlog keeps growing while the dialog is open.
-    confirmation = query({ confirm: confirm.replace(/records_discarded:\d+/, "records_discarded") });
+    confirmation = query({ confirm: forGrowingBacklog(confirm) });
   };
 
   const submit = async () => {

@@ -11,6 +11,12 @@ const LISTED_MAX = 20;
 /** @type {(path: string) => boolean} */
 export const hasDryRun = (path) => !/^(clients|sessions|retained|device-identities)\b/.test(path);
 
+/**
+ * Removes the number of discarded records from a confirmation, because a backlog grows while a dialog is open.
+ * @type {(confirm?: string) => string | undefined}
+ */
+export const forGrowingBacklog = (confirm) => confirm?.replace(/records_discarded:\d+/, "records_discarded");
+
 /** @param {Api.ChangeFinding[]} findings */
 export function findingNotices(findings) {
   const notices = findings.slice(0, LISTED_MAX).map(({ severity, section, name, field, message }) => html`

@@ -1,8 +1,9 @@
 // The form that creates or edits an alert rule, together with its fleet and its webhook.
 
-import { CREATE_ONLY, open, readForUpdate, request, segment } from "../../api/http.js";
+import { CREATE_ONLY, dryRun, open, query, readForUpdate, request, segment } from "../../api/http.js";
 import { showForm } from "../../ui/dialog.js";
 import { splitLines } from "../../ui/fields.js";
+import { forGrowingBacklog } from "../../ui/findings.js";
 import { showSavedWarnings } from "../integration/warnings.js";
 import { durationField, formatSeconds, parseSeconds } from "./duration_field.js";
 import { chooseLabel } from "./label_counts.js";
@@ -228,7 +229,14 @@ export async function editAlertRule(fleet, existing) {
       ...value,
       period: formatSeconds(value.for_s ?? value.window_s ?? 600),
     },
-    async submit(values) {
+    // Only the removal of a webhook can discard something.
+    plan: async (values) => {
+      const body = toSetup(values, Boolean(url));
+      const path = `alert-rules/${segment(values.name)}/setup`;
+      return body.remove_webhook ? await dryRun(path, { method: "PUT", headers, body }) : undefined;
+    },
+    async submit(values, confirm) {
+      const path = `alert-rules/${segment(values.name)}/setup${query({ confirm: forGrowingBacklog(confirm) })}`;
       const call = {
         method: "PUT",
         headers,
@@ -236,7 +244,7 @@ export async function editAlertRule(fleet, existing) {
         signal: AbortSignal.timeout(SAVE_TIMEOUT_MS),
       };
       /** @type {Api.AlertSetup} */
-      const { tested, warnings } = await (await open(`alert-rules/${segment(values.name)}/setup`, call)).json();
+      const { tested, warnings } = await (await open(path, call)).json();
       showSavedWarnings(`alert rule ${values.name}`, warnings);
       return `Saved alert rule ${values.name}.${tested ? " Its webhook accepted a test notification." : ""}`;
     },

@@ -7,6 +7,7 @@ use crate::{
         operations::{ResourceError, ResourceOperations, unchanged},
         problems::{INVALID_RESOURCE, RESOURCE_IN_USE},
     },
+    undelivered::await_last_records,
     webhook_formats::pagerduty_template,
     webhook_parts as parts,
 };
@@ -198,8 +199,11 @@ impl<'a> Draft<'a> {
             _ => (Condition::Always, ManagedChange::ChangeResources(ResourceBatch(changes))),
         };
 
-        // Whoever removes a webhook asks that nothing more is sent to it.
-        call.review.accept(rollcall_api_model::RECORDS_DISCARDED, true);
+        let [sink, _] = parts::keys(name);
+        let deletes_sink = before.get(&sink).is_some() && after.get(&sink).is_none();
+        if deletes_sink {
+            await_last_records(call, name).await;
+        }
 
         let result = call.in_runtime(operations.submit(only_if, change)).await;
         result.map_err(|error| match error {
@@ -209,8 +213,7 @@ impl<'a> Draft<'a> {
             other => DetailedProblem::of(other, &kind, name),
         })?;
 
-        let [sink, _] = parts::keys(name);
-        if before.get(&sink).is_some() && after.get(&sink).is_none() {
+        if deletes_sink {
             call.in_runtime(call.deps.integration.wait_until_removed(SinkKind::PATH, name)).await;
         }
 

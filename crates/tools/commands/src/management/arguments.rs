@@ -24,7 +24,7 @@ pub struct Change<T: Args> {
 // The options of a command that removes something which can hold messages.
 #[derive(Args, Debug)]
 pub struct Removal<T: Args> {
-    /// Also delete the messages that a user's sessions, a sink or a source have not delivered.
+    /// Also delete the messages that a user's sessions, a sink, a source or a webhook have not delivered.
     #[arg(long)]
     discard_records: bool,
     #[command(flatten)]

@@ -111,6 +111,33 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
 }
 
 #[test]
+fn a_webhook_with_undelivered_notifications_is_removed_only_on_request() {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
+    let target = http_target();
+    target.respond_with(|_| Some(503));
+
+    let run = |line: &str, code: i32, expected: &str| {
+        deadline::until(line, WITHIN, || {
+            let words: Vec<&str> = ["alerts"].into_iter().chain(line.split(' ')).collect();
+            let (exit, text) = outcome(cli(&cluster, (0, ADMIN), &words).output());
+            if exit == Some(code) && text.contains(expected) { Ok(()) } else { Err(text) }
+        });
+    };
+
+    cluster.connect(0, "truck-1").disconnect().unwrap();
+    let set = "set down --fleet trucks --offline-for 1s";
+    run(&format!("{set} --client-id truck-* --group --no-test --webhook {}", target.url()), 0, "is stored");
+    run("show down", 0, "1 pending");
+
+    run("remove down", 1, "--discard-records");
+    run(&format!("{set} --no-webhook"), 1, "--discard-records");
+    run(&format!("{set} --no-webhook --discard-records"), 0, "is stored");
+
+    assert_eq!(get(&cluster, 0, "sinks")["items"], json!([]));
+    assert_eq!(get(&cluster, 0, "alert-rules/down")["group"], true);
+}
+
+#[test]
 fn open_alerts_reach_a_late_webhook_on_request_and_again_after_a_restore() {
     // Two nodes have no replica of a partition, and must query the third.
     let options = || Options { replicas: 1, ..Options::beside_others() };

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     management::{
         Api, CONNECTION_TEST_TIMEOUT,
-        arguments::{Change, ListArguments, ManagementArguments},
+        arguments::{Change, ListArguments, ManagementArguments, Removal},
         duration::{format_seconds, parse_seconds},
         listing::Listing,
         table::{cells, optional, time},
@@ -16,7 +16,7 @@ use crate::{
     utc::utc,
 };
 use clap::{ArgGroup, Args, Subcommand};
-use rollcall_api_model::{Alert, AlertPage, AlertWebhooks, SinkStatus};
+use rollcall_api_model::{Alert, AlertPage, AlertWebhooks, GivenAlertSetup, SinkStatus};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{failure::Failure, output};
 use serde_json::{Value, json};
@@ -38,12 +38,12 @@ enum AlertsCommand {
     Rules(ListArguments),
     /// Show an alert rule and its webhook.
     Show(NameArguments),
-    /// Create or replace an alert rule, optionally with a webhook. Durations are written as `90s`, `10m`, `6h` or `2d`.
+    /// Create or change an alert rule, optionally with a webhook. Omitted options keep their values. Durations are written as `90s`, `10m`, `6h` or `2d`.
     Set(Change<RuleArguments>),
     /// Send a test notification to the webhook of an alert rule. Exits with 1 if it fails.
     Test(NameArguments),
     /// Remove an alert rule and its webhook, and clear its alerts.
-    Remove(Change<NameArguments>),
+    Remove(Removal<NameArguments>),
     /// Create or replace a mute. Muted alerts are listed, but not raised as events.
     Mute(Change<MuteArguments>),
     /// List the mutes.
@@ -104,9 +104,13 @@ struct RuleArguments {
     /// Alert for each value of this label, such as `site`, instead of for each device or for the whole fleet.
     #[arg(long, value_name = "LABEL", conflicts_with = "group")]
     group_by: Option<String>,
-    /// Count the devices that have never connected as offline.
-    #[arg(long, conflicts_with_all = ["silent_for", "disconnects"])]
-    include_never_connected: bool,
+    /// Remove the rule's `--group` or `--group-by`.
+    #[arg(long, conflicts_with_all = ["group", "group_by"])]
+    no_group: bool,
+    /// Count the devices that have never connected as offline; with `=false`, no longer.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(conflicts_with_all = ["silent_for", "disconnects"])]
+    include_never_connected: Option<bool>,
     #[command(flatten)]
     destination: WebhookArguments,
     #[command(flatten)]
@@ -145,7 +149,9 @@ pub fn run(arguments: &AlertsArguments) -> Result<(), Failure> {
         Some(AlertsCommand::Set(Change { of, dry_run })) => set(of, *dry_run),
         Some(AlertsCommand::Show(rule)) => show(rule),
         Some(AlertsCommand::Test(rule)) => webhook::send_test(rule),
-        Some(AlertsCommand::Remove(rule)) => RULES.remove(rule),
+        Some(AlertsCommand::Remove(removal)) => {
+            RULES.remove_at(&removal.change, &removal.confirm(&RULES.path_of(&removal.change.of.name)))
+        }
         Some(AlertsCommand::Mute(Change { of, dry_run })) => MUTES.put(&of.mute, of.body(), *dry_run),
         Some(AlertsCommand::Mutes(arguments)) => {
             MUTES.list(&arguments.api, &["name", "fleet", "rule", "clients", "expires", "remark"], mute_row)
@@ -186,18 +192,24 @@ fn rules(arguments: &ManagementArguments) -> Result<(), Failure> {
 }
 
 fn set(arguments: &RuleArguments, dry_run: bool) -> Result<(), Failure> {
-    let setup = arguments.destination.setup(arguments.body(), arguments.selector.body()?)?;
     let NameArguments { name, api } = &arguments.rule;
+    let destination = &arguments.destination;
+    let setup = destination.setup(arguments.selector.body()?)?;
     let node = if setup.is_some() { Api::streaming(api, CONNECTION_TEST_TIMEOUT) } else { Api::new(api) }?;
-    arguments.destination.reject_leftover(&node, name)?;
 
+    let stored = RULES.read(&node, name)?;
+    destination.reject_leftover(&node, name, &stored)?;
+
+    let mut rule = arguments.body(&stored.value);
     let result = match setup {
-        Some(setup) => webhook::set_up(&node, &arguments.rule, setup, dry_run),
-        None => RULES.put_with(&node, &arguments.rule, arguments.body(), dry_run),
+        Some(setup) => {
+            let setup = GivenAlertSetup { rule: rule.clone(), ..setup };
+            webhook::set_up(&node, &arguments.rule, (&stored, setup), &destination.consent(), dry_run)
+        }
+        None => RULES.put_with(&node, &arguments.rule, (&stored, rule.clone()), dry_run),
     };
     result.map_err(|failure| arguments.with_option(failure))?;
 
-    let mut rule = arguments.body();
     rule["name"] = json!(name);
 
     let mutes = mutes_of(&rule, &node.read("alert-mutes").unwrap_or_default()).join(", ");
@@ -313,7 +325,8 @@ impl RuleArguments {
         Failure::from_messages([failure.messages().to_vec(), vec![advice]].concat())
     }
 
-    fn body(&self) -> Value {
+    /// Keeps the stored value of each omitted option that applies to this kind.
+    fn body(&self, stored: &Value) -> Value {
         let (kind, for_s) = match (self.offline_for, self.silent_for, self.disconnects) {
             (Some(_), ..) => ("offline", self.offline_for),
             (_, Some(_), _) => ("silent", self.silent_for),
@@ -321,11 +334,26 @@ impl RuleArguments {
             _ => ("online_share", self.below_for),
         };
 
-        json!({
+        let mut body = json!({
             "fleet": self.fleet, "kind": kind, "for_s": for_s, "disconnects": self.disconnects,
-            "window_s": self.within, "below_percent": self.online_below, "group": self.group,
-            "group_by": self.group_by, "include_never_connected": self.include_never_connected.then_some(true),
-        })
+            "window_s": self.within, "below_percent": self.online_below, "group": self.group.then_some(true),
+            "group_by": self.group_by, "include_never_connected": self.include_never_connected,
+        });
+
+        let keeps_grouping = !self.group && self.group_by.is_none() && !self.no_group;
+        let kept = [
+            ("for_s", stored["kind"] == kind),
+            ("group", keeps_grouping && kind != "online_share"),
+            ("group_by", keeps_grouping),
+            ("include_never_connected", matches!(kind, "offline" | "online_share")),
+        ];
+        for (field, applies) in kept {
+            if applies && body[field].is_null() {
+                body[field] = stored[field].clone();
+            }
+        }
+
+        body
     }
 }
 
@@ -343,10 +371,28 @@ mod tests {
     use super::*;
     use clap::{Command, FromArgMatches as _};
 
-    fn parse(options: &str) -> Option<String> {
+    fn edit(stored: &Value, options: &str) -> Option<Value> {
         let words = ["set", "r", "--fleet", "f"].into_iter().chain(options.split_whitespace());
         let matches = RuleArguments::augment_args(Command::new("set")).try_get_matches_from(words).ok()?;
-        Some(condition(&RuleArguments::from_arg_matches(&matches).unwrap().body()))
+        Some(RuleArguments::from_arg_matches(&matches).unwrap().body(stored))
+    }
+
+    fn parse(options: &str) -> Option<String> {
+        edit(&Value::Null, options).as_ref().map(condition)
+    }
+
+    #[test]
+    fn an_omitted_option_keeps_its_value_where_it_applies() {
+        let stored =
+            edit(&Value::Null, "--online-below 90 --for 5m --group-by site --include-never-connected").unwrap();
+        for (options, expected) in [
+            ("--online-below 80", "below 80% online for 5m, grouped by site, including never connected"),
+            ("--offline-for 1h --group", "offline for 1h, grouped, including never connected"),
+            ("--offline-for 1h --no-group --include-never-connected=false", "offline for 1h"),
+            ("--disconnects 5 --within 1m", "5 disconnects within 1m, grouped by site"),
+        ] {
+            assert_eq!(condition(&edit(&stored, options).unwrap()), expected, "{options}");
+        }
     }
 
     #[test]

@@ -35,13 +35,43 @@ pub(super) const FLEETS: Kind = Kind { path: "fleets", singular: "fleet" };
 pub(super) const RULES: Kind = Kind { path: "alert-rules", singular: "alert rule" };
 pub(super) const MUTES: Kind = Kind { path: "alert-mutes", singular: "mute" };
 
+/// What an edit begins with. Its write fails if another edit has come between.
+pub(super) struct Stored {
+    /// `null` for a new resource.
+    pub(super) value: Value,
+    etag: Option<String>,
+}
+
+impl Stored {
+    pub(super) fn condition(&self) -> [(&str, &str); 1] {
+        [self.etag.as_deref().map_or(("If-None-Match", "*"), |etag| ("If-Match", etag))]
+    }
+}
+
 impl Kind {
     pub(crate) fn path_of(&self, name: &str) -> String {
         format!("{}/{}", self.path, encode_segment(name))
     }
 
-    pub(crate) fn put(&self, arguments: &NameArguments, body: Value, dry_run: bool) -> Result<(), Failure> {
-        self.put_with(&Api::new(&arguments.api)?, arguments, body, dry_run)
+    pub(super) fn read(&self, node: &Api, name: &str) -> Result<Stored, Failure> {
+        match node.read_with_etag(&self.path_of(name)) {
+            Ok((value, etag)) => Ok(Stored { value, etag: Some(etag) }),
+            Err(failure) if failure.messages().iter().any(|why| why.starts_with("404:")) => {
+                Ok(Stored { value: Value::Null, etag: None })
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Replaces the resource, but keeps its remark unless the body has one.
+    pub(crate) fn put(&self, arguments: &NameArguments, mut body: Value, dry_run: bool) -> Result<(), Failure> {
+        let node = Api::new(&arguments.api)?;
+        let stored = self.read(&node, &arguments.name)?;
+        if body["remark"].is_null() {
+            body["remark"] = stored.value["remark"].clone();
+        }
+
+        self.put_with(&node, arguments, (&stored, body), dry_run)
     }
 
     /// Stores the body without its null fields, which stand for omitted options.
@@ -49,7 +79,7 @@ impl Kind {
         &self,
         node: &Api,
         NameArguments { name, api }: &NameArguments,
-        mut body: Value,
+        (stored, mut body): (&Stored, Value),
         dry_run: bool,
     ) -> Result<(), Failure> {
         if let Some(fields) = body.as_object_mut() {
@@ -57,10 +87,10 @@ impl Kind {
         }
 
         if dry_run {
-            return node.dry_run_put(api, &self.path_of(name), &[], &body.to_string());
+            return node.dry_run_put(api, &self.path_of(name), &stored.condition(), &body.to_string());
         }
 
-        let stored = node.send(Method::Put, &self.path_of(name), &[], &body.to_string())?;
+        let stored = node.send(Method::Put, &self.path_of(name), &stored.condition(), &body.to_string())?;
         let stored: Received<Resource> =
             serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;
         node.findings.print_rest(self.path, &stored.body);
@@ -68,11 +98,17 @@ impl Kind {
     }
 
     pub(crate) fn remove(&self, change: &Change<NameArguments>) -> Result<(), Failure> {
+        self.remove_at(change, &self.path_of(&change.of.name))
+    }
+
+    /// The path may confirm what the removal discards.
+    pub(super) fn remove_at(&self, change: &Change<NameArguments>, path: &str) -> Result<(), Failure> {
         let NameArguments { name, api } = &change.of;
         if change.dry_run {
             return dry_run_delete(api, &self.path_of(name));
         }
-        Api::new(api)?.delete(&self.path_of(name))?;
+
+        Api::new(api)?.delete(path)?;
         let sentence = format!("{} {} is removed", self.singular, printable(name));
         output::print_result(api.json, &json!({ "name": name, "removed": true }), sentence)
     }

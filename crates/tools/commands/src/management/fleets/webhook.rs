@@ -1,9 +1,11 @@
 //! The options and requests that connect an alert rule to a webhook.
 
-use super::definition::{NameArguments, RULES};
+use super::definition::{NameArguments, RULES, Stored};
 use crate::management::{Api, CONNECTION_TEST_TIMEOUT, Method, resources::print_warnings};
 use clap::{Args, ValueEnum};
-use rollcall_api_model::{AlertSetup, AlertWebhooks, GivenAlertSetup, GivenWebhook, WebhookFormat};
+use rollcall_api_model::{
+    AlertSetup, AlertWebhooks, Consent, GivenAlertSetup, GivenWebhook, RECORDS_DISCARDED, WebhookFormat,
+};
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
@@ -31,6 +33,9 @@ pub(super) struct WebhookArguments {
     /// Remove the rule's webhook, which is otherwise kept.
     #[arg(long, conflicts_with_all = ["webhook", "header", "no_test"])]
     no_webhook: bool,
+    /// With `--no-webhook`, also delete the notifications that the webhook has not delivered.
+    #[arg(long, requires = "no_webhook")]
+    discard_records: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -54,15 +59,14 @@ impl From<Format> for WebhookFormat {
 
 impl WebhookArguments {
     /// A manifest can store a webhook without an alert rule, and a new rule must not post to its URL unnoticed.
-    pub(super) fn reject_leftover(&self, node: &Api, name: &str) -> Result<(), Failure> {
-        if self.webhook.is_some() || self.no_webhook {
+    pub(super) fn reject_leftover(&self, node: &Api, name: &str, stored: &Stored) -> Result<(), Failure> {
+        if self.webhook.is_some() || self.no_webhook || !stored.value.is_null() {
             return Ok(());
         }
 
         // A token that is limited to fleets cannot read this list.
         let Ok(AlertWebhooks { webhooks }) = node.read("alert-webhooks") else { return Ok(()) };
-        let is_missing = |failure: Failure| failure.messages().iter().any(|why| why.starts_with("404:"));
-        if webhooks.iter().any(|one| one.rule == name) && node.get(&RULES.path_of(name)).is_err_and(is_missing) {
+        if webhooks.iter().any(|one| one.rule == name) {
             let advice = "add --webhook URL, or --no-webhook to remove it";
             return Err(Failure::new(format!("the webhook of a removed alert rule {name:?} still exists; {advice}")));
         }
@@ -70,8 +74,12 @@ impl WebhookArguments {
         Ok(())
     }
 
-    /// Returns `None` if only the rule changes.
-    pub(super) fn setup(&self, rule: Value, fleet: Option<Value>) -> Result<Option<GivenAlertSetup>, Failure> {
+    pub(super) fn consent(&self) -> Consent {
+        Consent::default().accepting(RECORDS_DISCARDED, self.discard_records)
+    }
+
+    /// Returns the request without its rule, or `None` if only the rule changes.
+    pub(super) fn setup(&self, fleet: Option<Value>) -> Result<Option<GivenAlertSetup>, Failure> {
         let headers = Some(read_headers(&self.header).map_err(Failure::new)?).filter(|all| !all.is_empty());
         let routing_key = self.routing_key.as_deref().map(read_routing_key).transpose().map_err(Failure::new)?;
         let format = self.webhook_format.map(WebhookFormat::from);
@@ -79,7 +87,7 @@ impl WebhookArguments {
         let webhook = self.webhook.clone().map(|url| GivenWebhook { url, headers, skip_test, format, routing_key });
 
         let is_needed = fleet.is_some() || webhook.is_some() || self.no_webhook;
-        Ok(is_needed.then_some(GivenAlertSetup { rule, fleet, webhook, remove_webhook: self.no_webhook }))
+        Ok(is_needed.then_some(GivenAlertSetup { rule: Value::Null, fleet, webhook, remove_webhook: self.no_webhook }))
     }
 }
 
@@ -140,7 +148,8 @@ fn with_options(failure: &Failure) -> Failure {
 pub(super) fn set_up(
     node: &Api,
     rule: &NameArguments,
-    mut setup: GivenAlertSetup,
+    (stored, mut setup): (&Stored, GivenAlertSetup),
+    consent: &Consent,
     dry_run: bool,
 ) -> Result<(), Failure> {
     if let Some(fields) = setup.rule.as_object_mut() {
@@ -150,7 +159,7 @@ pub(super) fn set_up(
     let path = format!("{}/setup", RULES.path_of(&rule.name));
     let body = json!(setup).to_string();
     if dry_run {
-        node.dry_run_put(&rule.api, &path, &[], &body).map_err(|failure| with_options(&failure))?;
+        node.dry_run_put(&rule.api, &path, &stored.condition(), &body).map_err(|failure| with_options(&failure))?;
         if !rule.api.json && (setup.webhook.is_some() || setup.remove_webhook) {
             // The URL is not repeated, because it may contain a secret.
             let effect = if setup.remove_webhook {
@@ -164,7 +173,8 @@ pub(super) fn set_up(
         return Ok(());
     }
 
-    let response = node.send(Method::Put, &path, &[], &body).map_err(|failure| with_options(&failure))?;
+    let response = node.send(Method::Put, &consent.add_to(&path), &stored.condition(), &body);
+    let response = response.map_err(|failure| with_options(&failure))?;
     let AlertSetup { tested, warnings } =
         serde_json::from_slice(&response).map_err(|error| Failure::new(format!("unexpected response: {error}")))?;
     print_warnings(None, &warnings);
