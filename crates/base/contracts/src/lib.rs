@@ -83,6 +83,7 @@ pub use events::client::ClientEvent;
 pub use events::feed::FeedEvent;
 pub use events::gap::{EventsGap, MissingEvents};
 pub use events::kind::{EventKind, is_event_topic};
+pub use events::repetition::{RESYNC_PROPERTY, repeated_event, repeated_will};
 pub use events::schema as event_schema;
 pub use events::session::{QueueOverflowed, SessionEnded, SessionEvent, SubscriptionChange, subject_of_event};
 pub use health::{LeaseGate, LogLevel, Readiness, ReadinessReport};

@@ -54,3 +54,5 @@ pub const OWED_WILLS: u8 = 11;
 pub const IDENTITY_TAGS: u8 = 11;
 /// An alert outlasts a change of its rule's thresholds.
 pub const KEPT_ALERTS: u8 = 11;
+/// A consumer that has missed wills or events gets each client's newest one.
+pub const REPEATED_WILLS: u8 = 11;

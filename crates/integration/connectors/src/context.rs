@@ -7,9 +7,6 @@ use rollcall_outbound_tls::{ClientTls, PemInput, TlsFiles, Verification};
 use rollcall_resources::integration::{ConnectorError, Secret, TlsSettings};
 use std::{path::PathBuf, sync::Arc};
 
-/// The user property that marks the records of a resync.
-pub const RESYNC_PROPERTY: &str = "rollcall-resync";
-
 #[derive(Clone, Debug)]
 pub struct Context {
     pub cluster_id: Arc<str>,

@@ -16,7 +16,7 @@ mod progress;
 pub mod rocketmq;
 mod secrets;
 
-pub use context::{Context, RESYNC_PROPERTY};
+pub use context::Context;
 pub use rollcall_outbound_proxy::Proxies;
 pub use secrets::LoadedSecrets;
 

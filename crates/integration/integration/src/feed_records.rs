@@ -2,15 +2,14 @@
 
 use crate::Integration;
 use rollcall_broker::{Wills, event_message};
-use rollcall_connectors::RESYNC_PROPERTY;
-use rollcall_contracts::{EventKind, EventsGap, FeedEvent, MissingEvents, wall_clock};
+use rollcall_contracts::{EventKind, EventsGap, FeedEvent, MissingEvents, repeated_event, repeated_will, wall_clock};
 use rollcall_export::{IfFull, PlannedExports};
 use rollcall_inbox::SpoolId;
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::is_device;
 use rollcall_resources::integration::SinkTarget;
 use rollcall_types::{ClientId, FeedPosition, Message, MessageId, PartitionId, Record};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{net::SocketAddr, sync::Arc};
 
 /// The client id of the record that reports missed events.
@@ -101,18 +100,21 @@ pub(crate) fn of_open_alert(node: &Integration, partition: PartitionId, raised: 
     Some(Record { id, ..repetition(&of_entry(node, partition, raised)?, raised.at.0)? })
 }
 
+/// Repeats a will with its original time and id, by which a receiver recognizes one that it already has.
+pub(crate) fn of_last_will(node: &Integration, partition: PartitionId, will: &FeedEntry) -> Option<Record> {
+    let original = of_entry(node, partition, will)?;
+    Some(Record { message: Arc::new(repeated_will(Message::clone(&original.message))), ..original })
+}
+
 fn repetition(original: &Record, unix_ms: u64) -> Option<Record> {
-    let mut event: Value = serde_json::from_slice(&original.message.payload).ok()?;
-    event.as_object_mut()?.extend([("timestamp".to_owned(), json!(unix_ms)), ("resync".to_owned(), json!(true))]);
-    let mut message = event_message(&original.message.topic, event.to_string());
-    message.properties.user.push((RESYNC_PROPERTY.to_owned(), "true".to_owned()));
+    let message = repeated_event(&original.message, Some(unix_ms))?;
     Some(new_record(unix_ms, original.client_id.clone(), (&original.username, &original.address), message))
 }
 
-pub(crate) fn of_gap(node: &Integration, missing: MissingEvents) -> Option<Record> {
+pub(crate) fn of_gap(node: &Integration, missing: Option<MissingEvents>) -> Option<Record> {
     let groups = node.replication.groups();
     let name = groups.name_of(groups.me())?;
-    let message = event_message(EventsGap::TOPIC, EventsGap { node: &name.0, missing: Some(missing) }.to_json());
+    let message = event_message(EventsGap::TOPIC, EventsGap { node: &name.0, missing }.to_json());
     Some(new_record(wall_clock().unix_ms(), ClientId::new(GAP_CLIENT_ID).ok()?, ("", ""), message))
 }
 

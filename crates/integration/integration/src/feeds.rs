@@ -5,20 +5,13 @@ use crate::{
     bridge::{PinnedEvents, store_page},
     coverage, feed_records,
     leader::{GroupLeader, RETRY_DELAY},
-    resync::{self, PAGE_INTERVAL, Resyncer, StatusRules},
+    resync::{MissedEntries, PAGE_INTERVAL, Resyncer, StatusRules},
 };
 use rollcall_contracts::{Loss, LossReason, LossSubject, MissingEvents};
-use rollcall_inbox::{Export, ResyncAction, ResyncUpdate, SpoolChange, SpoolId};
-use rollcall_presence::Transition;
+use rollcall_inbox::{Export, ResyncUpdate, SpoolChange, SpoolId};
 use rollcall_raft::{FeedRead, read_feed};
-use rollcall_types::{ClientId, FeedPosition, PartitionId, Record};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
-    pin::pin,
-    sync::Arc,
-    time::Duration,
-};
+use rollcall_types::{FeedPosition, PartitionId, Record};
+use std::{convert::Infallible, pin::pin, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// The size of one proposal. The entry that reaches it is still included.
@@ -106,8 +99,14 @@ impl FeedExport {
         let has_sinks = !node.sinks.load().is_empty();
         node.broker.losses.record(Loss::new(LossReason::FeedGap, LossSubject::Unknown), has_sinks.into());
 
-        let exports = self.plan(feed_records::of_gap(node, MissingEvents { partition, from: Some(self.cursor), to }));
-        let updates = resyncs_after_gap(partition, resync::status_sinks(node));
+        let missing = MissingEvents { partition, from: Some(self.cursor), to };
+        let exports = self.plan(feed_records::of_gap(node, Some(missing)));
+
+        let mut missed = MissedEntries::default();
+        missed.add_notice(&exports);
+        let mut updates = missed.into_requests(node, partition);
+        updates.extend(MissedEntries::requests_after_gap(node, partition));
+
         let mut pinned = PinnedEvents::default();
         let exports = pinned.add(&self.leader, to, exports);
 
@@ -122,7 +121,7 @@ impl FeedExport {
         let mut exports = Vec::new();
         let mut pinned = PinnedEvents::default();
         let mut bytes = 0;
-        let mut dropped: BTreeMap<SpoolId, Vec<ClientId>> = BTreeMap::new();
+        let mut missed = MissedEntries::default();
         let rules_before = StatusRules::of(&self.leader.node);
         self.cursor = read.last.max(self.cursor);
 
@@ -133,15 +132,7 @@ impl FeedExport {
 
             let planned = pinned.add(&self.leader, entry.position, planned);
             self.resyncer.observe(entry);
-            if matches!(entry.transition, Transition::Connected | Transition::Disconnected(_)) {
-                for spool in planned.iter().flat_map(|export| &export.dropped) {
-                    let clients = dropped.entry(spool.clone()).or_default();
-                    if clients.last() != Some(&entry.client_id) {
-                        bytes += entry.client_id.as_str().len();
-                        clients.push(entry.client_id.clone());
-                    }
-                }
-            }
+            bytes += missed.add(entry, &planned);
 
             exports.extend(planned);
             if bytes >= BATCH_BYTES_MAX {
@@ -162,21 +153,8 @@ impl FeedExport {
         }
 
         pinned.store(&self.leader, self.partition).await;
-        let updates = self.resyncs_for(dropped);
+        let updates = missed.into_requests(&self.leader.node, self.partition);
         self.commit(exports, updates).await
-    }
-
-    fn resyncs_for(&self, mut dropped: BTreeMap<SpoolId, Vec<ClientId>>) -> Vec<ResyncUpdate> {
-        if dropped.is_empty() {
-            return Vec::new();
-        }
-
-        let updates = resync::status_sinks(&self.leader.node).into_iter().filter_map(|sink| {
-            let action = ResyncAction::Request(dropped.remove(&SpoolId::Sink(sink.clone()))?);
-            Some(ResyncUpdate { partition: self.partition, sink, action })
-        });
-
-        updates.collect()
     }
 
     fn plan(&self, record: Option<Record>) -> Vec<Export> {
@@ -186,23 +164,5 @@ impl FeedExport {
         };
         node.broker.exporter.charge(&planned);
         planned.exports
-    }
-}
-
-/// A gap may have held events of any client of the partition.
-fn resyncs_after_gap(partition: PartitionId, sinks: BTreeSet<Arc<str>>) -> Vec<ResyncUpdate> {
-    sinks.into_iter().map(|sink| ResyncUpdate { partition, sink, action: ResyncAction::RequestAll }).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_gap_starts_a_scan_of_its_partition_for_each_status_sink() {
-        let partition = PartitionId(3);
-        let sinks = ["a", "b"].map(Arc::<str>::from);
-        let updates = resyncs_after_gap(partition, BTreeSet::from(sinks.clone()));
-        assert_eq!(updates, sinks.map(|sink| ResyncUpdate { partition, sink, action: ResyncAction::RequestAll }));
     }
 }

@@ -71,6 +71,7 @@ pub use inboxes::routes::InboxRoutes;
 pub use opaque::Opaque;
 pub use reads::queries::Queries;
 pub use reads::read_point::{ReadPointQuery, ReadPointResult, ReadPoints};
+pub use reads::resync_page::ResyncPage;
 pub use replica::fleets::is_device;
 pub use replica::machine::{Snapshots, run_blocking};
 pub use replica::partition::{Partition, PartitionEntry, PartitionOutcome};

@@ -9,9 +9,11 @@ use rollcall_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::missed::{FeedRange, RepetitionStep};
 use crate::recipients::Recipients;
 use crate::sequences::RecordSequence;
 use crate::shared_storage::SharedStorage;
+use crate::spool::resync::ResyncKind;
 use crate::spool::{Export, SpoolChange, pinned::ReceiptChange};
 use crate::user_limits::{UserLimits, UserPolicies};
 
@@ -373,6 +375,20 @@ pub enum InboxMaintenance {
     SetStorage(SharedStorage),
     /// Added in storage format 11.
     SetUserPolicies(Arc<UserPolicies>),
+    /// Records that the feed has evicted this range before the group read it. Added in storage format 11.
+    FeedGap(FeedRange, Vec<ResyncKind>),
+    /// Added in storage format 11.
+    Repeat(Box<Repetition>),
+}
+
+/// One page of repeated wills or events.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repetition {
+    pub step: RepetitionStep,
+    /// The last client of the page, or `None` for the last page.
+    pub next: Option<ClientId>,
+    /// The `publisher` of a will is the connection that it belongs to.
+    pub messages: Vec<Publish>,
 }
 
 /// The filters of the subscriptions to suspend and to resume. Unknown filters are ignored.

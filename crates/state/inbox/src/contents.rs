@@ -43,6 +43,9 @@ impl Step {
             Step::Maintenance(InboxMaintenance::Ingest(take)) => {
                 take.messages.iter().for_each(|one| visit(&one.message))
             }
+            Step::Maintenance(InboxMaintenance::Repeat(page)) => {
+                page.messages.iter().for_each(|one| visit(&one.message))
+            }
             Step::Maintenance(InboxMaintenance::Restore(part)) => part.messages.iter().for_each(|(one, _)| visit(one)),
             Step::Maintenance(_) => {}
         }

@@ -18,6 +18,7 @@ mod filling;
 mod limits;
 mod loss_reason;
 mod losses;
+mod missed;
 mod outcome;
 mod parts;
 mod query;
@@ -40,9 +41,9 @@ mod user_limits;
 
 pub use command::{
     Attach, Attachment, Batch, Capacity, Command, DirectMessage, Exports, Import, InboxLimits, InboxMaintenance,
-    Ingest, IngestSource, OfflineSubscribe, Operation, Progress, Publish, Republish, RepublishAction, Restore,
-    RestoredDelivery, RestoredSession, RetainedOffset, STEP_BYTES_MAX, Step, Subscription, SuspensionChange, Transfer,
-    mark_suspended,
+    Ingest, IngestSource, OfflineSubscribe, Operation, Progress, Publish, Repetition, Republish, RepublishAction,
+    Restore, RestoredDelivery, RestoredSession, RetainedOffset, STEP_BYTES_MAX, Step, Subscription, SuspensionChange,
+    Transfer, mark_suspended,
 };
 pub use contents::counted_bytes;
 pub use filling::FILLING_PREFIX;
@@ -50,6 +51,7 @@ pub use limits::fill_report::{AbsentSession, Fill, FillReport, FillScan, Offline
 pub use limits::older_formats::DEFAULT_QUEUE_BYTES;
 pub use loss_reason::LossReason;
 pub use losses::{Loss, LossSubject};
+pub use missed::{FeedRange, FeedSubscriber, RepetitionStep};
 pub use outcome::{AttachResult, EndedSession, EnqueueResult, Outcome, StepOutcome, UNREPORTED_MAX};
 pub use parts::patterns::{FOLD_THRESHOLD, GROUP_PATTERNS_MAX};
 pub use query::{

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, InboxLimits};
 use crate::filling::Filling;
+use crate::missed::Missed;
 use crate::outcome::Outcome;
 use crate::parts::announcements::Announcements;
 use crate::parts::backlog::Backlog;
@@ -106,6 +107,8 @@ pub struct Snapshot {
     /// The offline clients that have missed an event, and get a gap notice when they return.
     #[serde(skip)]
     pub(crate) missed_events: BTreeSet<Slot>,
+    #[serde(skip)]
+    pub(crate) missed: Missed,
 }
 
 /// The data that storage format 7 and later formats add to a [`Snapshot`].
@@ -146,6 +149,7 @@ enum Section {
         missed_events: BTreeSet<Slot>,
     },
     Kept(BTreeMap<ClientId, KeptMessages>),
+    Missed(Missed),
 }
 
 impl Snapshot {
@@ -218,6 +222,10 @@ impl Snapshot {
             sections.push(Section::Kept(self.kept.clone()));
         }
 
+        if !self.missed.is_empty() {
+            sections.push(Section::Missed(self.missed.clone()));
+        }
+
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -253,6 +261,7 @@ impl Snapshot {
                     self.missed_events = missed_events;
                 }
                 Section::Kept(kept) => self.kept = kept,
+                Section::Missed(missed) => self.missed = missed,
             }
         }
 

@@ -207,6 +207,8 @@ impl InboxState {
             InboxMaintenance::Fence { node, up_to } => return Some(self.fence(*node, *up_to)),
             InboxMaintenance::Expire(max) => return Some(self.expire(*max)),
             InboxMaintenance::Ingest(take) => return Some(self.ingest(take, place)),
+            InboxMaintenance::FeedGap(range, kinds) => self.record_feed_gap(*range, kinds),
+            InboxMaintenance::Repeat(page) => self.repeat(page, place),
             InboxMaintenance::Delete(client_id, epoch) => return self.delete(client_id, *epoch),
             InboxMaintenance::Revoke(client_id, epoch, filter) => return self.revoke(client_id, *epoch, filter),
             InboxMaintenance::Subscribe(request) => return self.subscribe_offline(request),

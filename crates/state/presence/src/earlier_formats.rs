@@ -2,7 +2,7 @@
 //! and whose feed has no age limit. Nothing writes it.
 
 use crate::{
-    FeedEntry, OwedWills, PartitionState, Record, TakeoverWills, Transition, UnpackedConnectionDetails,
+    FeedEntry, PartitionState, Record, TakeoverWills, Transition, UnpackedConnectionDetails,
     displaced::RevokedClaims,
     expiry_scan::ExpiryScan,
     feed::{FEED_AGE_MS_MAX_DEFAULT, Feed},
@@ -132,7 +132,7 @@ impl From<PartitionStateV1> for PartitionState {
             age_ms_max: FEED_AGE_MS_MAX_DEFAULT,
         };
 
-        let timeline = Timeline { applied, time, feed, observed: None, owed_wills: OwedWills::default() };
+        let timeline = Timeline::at(applied, time, feed);
         let ended_by_others = RevokedClaims::default();
         PartitionState {
             partition,

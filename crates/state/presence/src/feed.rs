@@ -3,7 +3,9 @@
 
 use crate::{ConnectionDetails, UnpackedConnectionDetails};
 use rollcall_search::SortedList;
-use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, Owner, RealTime, Will};
+use rollcall_types::{
+    ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, Message, Owner, RealTime, Will,
+};
 use serde::{Deserialize, Serialize};
 use std::{ops::Bound, sync::Arc};
 
@@ -39,6 +41,15 @@ impl FeedEntry {
             && self.position.previous() == will.position
     }
 
+    /// Returns the size of the parts that its client has chosen: the id, the user name and the will.
+    #[must_use]
+    pub fn content_bytes(&self) -> usize {
+        let username = self.facts.as_ref().map_or("", ConnectionDetails::username);
+        let will = self.transition.will().map_or(0, |will| message_bytes(&will.message));
+
+        self.client_id.as_str().len() + username.len() + will
+    }
+
     /// Returns the entry with its cluster times converted to real (wall-clock) time.
     #[must_use]
     pub fn in_real_time(self: &Arc<FeedEntry>, real_time: &RealTime) -> Arc<FeedEntry> {
@@ -54,6 +65,14 @@ impl FeedEntry {
 
         Arc::new(FeedEntry { at: real_time.for_display(self.at), facts, ..FeedEntry::clone(self) })
     }
+}
+
+fn message_bytes(Message { topic, payload, properties, .. }: &Message) -> usize {
+    let texts = [&properties.content_type, &properties.response_topic].into_iter().flatten().map(String::len);
+    // Add 2 bytes per user property, so that one with an empty name and value also counts towards the size.
+    let user = properties.user.iter().map(|(name, value)| name.len() + value.len() + 2);
+    let data = properties.correlation_data.as_ref().map_or(0, Vec::len);
+    topic.len() + payload.len() + data + texts.chain(user).sum::<usize>()
 }
 
 /// A change in a client's state.

@@ -1,4 +1,4 @@
-//! Rebuilds the last connect or disconnect of clients from their records, for a consumer that has missed feed entries.
+//! Returns the last connect or disconnect of clients, or their last wills, for a consumer that has missed feed entries.
 
 use crate::{Clients, FeedEntry, Record, Transition};
 use rollcall_types::{ClientId, FeedPosition};
@@ -7,7 +7,7 @@ use std::{ops::Bound, sync::Arc};
 
 /// The maximum number of clients in one result.
 pub const LAST_TRANSITIONS_MAX: usize = 256;
-/// A result ends once its client ids and user names reach this size.
+/// A result ends once its client ids, user names and wills reach this size.
 const BYTES_MAX: usize = 256 << 10;
 
 /// This enum is sent between nodes, so add variants only at the end.
@@ -32,29 +32,37 @@ pub struct LastTransitions {
 impl Clients<'_> {
     #[must_use]
     pub fn last_transitions(&self, selection: &ClientSelection) -> LastTransitions {
+        let rebuild = |id, record| self.last_transition(id, record);
         match selection {
             ClientSelection::Listed(ids) => {
-                self.collect_transitions(ids.iter().map(|id| (id, self.records.get(id.as_str()))))
+                self.collect(ids.iter().map(|id| (id, self.records.get(id.as_str()).map(|record| rebuild(id, record)))))
             }
             ClientSelection::After(after) => {
                 let start = after.as_ref().map_or(Bound::Unbounded, |id| Bound::Excluded(id.as_str()));
-                self.collect_transitions(self.records.range(start).map(|(id, record)| (id, Some(record))))
+                self.collect(self.records.range(start).map(|(id, record)| (id, Some(rebuild(id, record)))))
             }
         }
     }
 
-    fn collect_transitions<'a>(
+    /// Returns the published wills of the clients that are still offline, at their own positions in the feed.
+    #[must_use]
+    pub fn last_wills(&self, selection: &ClientSelection) -> LastTransitions {
+        let selected = self.timeline.last_wills.select(selection);
+        self.collect(selected.map(|(id, will)| (id, will.map(|will| will.in_real_time(self.real_time)))))
+    }
+
+    fn collect<'a>(
         &self,
-        mut selected: impl Iterator<Item = (&'a ClientId, Option<&'a Record>)>,
+        mut selected: impl Iterator<Item = (&'a ClientId, Option<Arc<FeedEntry>>)>,
     ) -> LastTransitions {
         let mut clients = Vec::new();
         let mut bytes = 0;
         while clients.len() < LAST_TRANSITIONS_MAX
             && bytes < BYTES_MAX
-            && let Some((client_id, record)) = selected.next()
+            && let Some((client_id, entry)) = selected.next()
         {
-            bytes += client_id.as_str().len() + record.map_or(0, |record| record.username().len());
-            clients.push((client_id.clone(), record.map(|record| self.last_transition(client_id, record))));
+            bytes += entry.as_deref().map_or(client_id.as_str().len(), FeedEntry::content_bytes);
+            clients.push((client_id.clone(), entry));
         }
 
         LastTransitions {

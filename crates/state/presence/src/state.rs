@@ -4,7 +4,7 @@
 //! [`PartitionState::apply`] in `transitions/mod.rs`, and the queries are in `query.rs`.
 
 use crate::{
-    ConnectionDetails, OwedWills, PartitionLimits, Record, TakeoverWills, Transition, Watches,
+    ConnectionDetails, LastWills, OwedWills, PartitionLimits, Record, TakeoverWills, Transition, Watches,
     displaced::{RETENTION_MS, RevokedClaims, StoredRevocations},
     expiry_scan::ExpiryScan,
     history::WillIndex,
@@ -118,6 +118,17 @@ impl PartitionState {
     /// Replaces the owed wills with those from a snapshot.
     pub fn set_owed_wills(&mut self, wills: OwedWills) {
         self.timeline.owed_wills = wills;
+    }
+
+    #[must_use]
+    pub fn last_wills(&self) -> &LastWills {
+        &self.timeline.last_wills
+    }
+
+    /// Replaces the last wills with those from a snapshot.
+    pub fn set_last_wills(&mut self, mut wills: LastWills) {
+        wills.share_with(&self.timeline.feed);
+        self.timeline.last_wills = wills;
     }
 
     /// Returns the revoked claims that a snapshot must store, because the feed may have evicted them.

@@ -1,7 +1,7 @@
 //! Tracks the log index and cluster time of the entry being applied, and stamps new feed entries with both.
 
 use crate::{
-    ConnectionDetails, OwedWills,
+    ConnectionDetails, LastWills, OwedWills,
     feed::{Feed, Transition},
 };
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, LogIndex, NodeId, Owner};
@@ -34,6 +34,9 @@ pub(crate) struct Timeline {
     /// Snapshots store these in a separate section.
     #[serde(skip)]
     pub(crate) owed_wills: OwedWills,
+    /// Snapshots store these in a separate section too.
+    #[serde(skip)]
+    pub(crate) last_wills: LastWills,
 }
 
 /// A connect or disconnect in the log entry that is being applied.
@@ -50,7 +53,12 @@ pub struct ObservedTransition {
 impl Timeline {
     pub(crate) fn new(limits: PartitionLimits) -> Timeline {
         let feed = Feed::new(limits.feed_entries_max, limits.feed_age_ms_max);
-        Timeline { applied: LogIndex(0), time: ClusterTime(0), feed, observed: None, owed_wills: OwedWills::default() }
+        Timeline::at(LogIndex(0), ClusterTime(0), feed)
+    }
+
+    pub(crate) fn at(applied: LogIndex, time: ClusterTime, feed: Feed) -> Timeline {
+        let owed_wills = OwedWills::default();
+        Timeline { applied, time, feed, observed: None, owed_wills, last_wills: LastWills::default() }
     }
 
     /// Advances to a log entry. An index or time lower than the last applied one is raised to that value.
@@ -83,6 +91,11 @@ impl Timeline {
             self.owed_wills.add(&entry);
         } else {
             self.owed_wills.leave_to_successor(&entry);
+        }
+
+        // Both began with the same format.
+        if self.owed_wills.covers(entry.position) {
+            self.last_wills.observe(&entry);
         }
     }
 

@@ -11,5 +11,6 @@ pub(crate) mod kind;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
 mod page_test;
+pub(crate) mod repetition;
 pub mod schema;
 pub(crate) mod session;

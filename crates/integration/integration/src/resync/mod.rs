@@ -1,22 +1,22 @@
-//! Exports the current status of clients, or their open alerts, again to a sink that may have missed events.
+//! Exports the current status of clients, their last wills or their open alerts again to a sink that may have missed events.
 //!
 //! Requests and progress are in the inbox group's state. The statuses come from the client records and not from the feed,
 //! whose length is limited. The task that exports the feed stores them, so they are in order with its events.
 
 mod hold;
 pub(crate) mod initial_load;
-mod page;
+mod missed;
 mod resyncer;
 mod status_rules;
 pub(crate) mod triggers;
 
 pub(crate) use hold::ResyncHold;
+pub(crate) use missed::MissedEntries;
 pub(crate) use resyncer::{PAGE_INTERVAL, Resyncer};
 pub(crate) use status_rules::StatusRules;
 
 use crate::{Integration, leader::GroupLeader};
-use rollcall_connectors::RESYNC_PROPERTY;
-use rollcall_contracts::{EventKind, InboxLog as _};
+use rollcall_contracts::{EventKind, EventsGap, InboxLog as _, RESYNC_PROPERTY};
 use rollcall_inbox::{InboxMaintenance, Outcome, ResyncAction, ResyncKind, ResyncUpdate, SpoolChange};
 use rollcall_resources::integration::{DeadLetter, IntegrationError, decode_record, sinks_of_event, status_sinks_of};
 use rollcall_types::{ClientId, EncodedRecord, InboxGroup, PartitionId};
@@ -42,6 +42,12 @@ fn eligible_sinks(node: &Integration, kind: ResyncKind) -> BTreeSet<Arc<str>> {
     match kind {
         ResyncKind::Statuses => &sinks_of(EventKind::Connected) | &sinks_of(EventKind::Disconnected),
         ResyncKind::Alerts => sinks_of(EventKind::AlertRaised),
+        // A will can have any topic.
+        ResyncKind::Wills => rules.iter().flat_map(|rule| rule.sinks.iter().cloned()).collect(),
+        ResyncKind::GapNotice => {
+            let selecting = rules.iter().filter(|rule| rule.statement.matches_topic(EventsGap::TOPIC));
+            selecting.flat_map(|rule| rule.sinks.iter().cloned()).collect()
+        }
     }
 }
 
@@ -79,7 +85,8 @@ pub(crate) async fn request(node: &Integration, sink: &str, client_ids: Vec<Clie
         return Err(IntegrationError::NotFound);
     }
 
-    let kinds = Vec::from_iter(ResyncKind::ALL.into_iter().filter(|kind| eligible_sinks(node, *kind).contains(sink)));
+    let kinds =
+        Vec::from_iter(ResyncKind::OF_STATE.into_iter().filter(|kind| eligible_sinks(node, *kind).contains(sink)));
     if kinds.is_empty() {
         return Err(IntegrationError::NoStatusRule);
     }

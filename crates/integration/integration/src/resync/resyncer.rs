@@ -1,11 +1,12 @@
 //! Works through the resyncs of one partition, no faster than each sink delivers the pages.
 
-use super::{eligible_sinks, page::Page};
+use super::eligible_sinks;
 use crate::{feed_records, group_spools::GroupSpools, leader::GroupLeader};
 use rollcall_contracts::wall_clock;
 use rollcall_inbox::{Export, Resync, ResyncAction, ResyncKind, ResyncUpdate, Spool, SpoolId};
 use rollcall_presence::{ClientSelection, FeedEntry, LAST_TRANSITIONS_MAX};
-use rollcall_types::{FeedPosition, PartitionId};
+use rollcall_raft::ResyncPage;
+use rollcall_types::{FeedPosition, PartitionId, Record};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
@@ -29,7 +30,8 @@ struct SentPage {
 pub(crate) struct Resyncer {
     leader: GroupLeader,
     partition: PartitionId,
-    page: Option<Page>,
+    /// With its sink.
+    page: Option<(Arc<str>, ResyncPage)>,
     /// By [`ResyncKind::key`].
     sent: BTreeMap<Arc<str>, SentPage>,
 }
@@ -41,7 +43,7 @@ impl Resyncer {
 
     /// Call this for each entry that the cursor passes.
     pub(crate) fn observe(&mut self, entry: &Arc<FeedEntry>) {
-        if let Some(page) = &mut self.page {
+        if let Some((_, page)) = &mut self.page {
             page.observe(entry);
         }
     }
@@ -80,25 +82,25 @@ impl Resyncer {
 
             let (key, selection) = self.choose(waiting).await?;
             let (kind, sink) = ResyncKind::parse_key(&key);
-            let queries = node.replication.queries();
-            let found = match kind {
-                ResyncKind::Statuses => queries.last_transitions(partition, selection.clone()).await,
-                ResyncKind::Alerts => queries.open_alerts(partition, selection.clone()).await,
-            };
-            self.page = Some(Page { kind, sink, selection, found: found.ok()? });
+            self.page = Some((sink, node.replication.queries().resync_page(partition, kind, selection).await.ok()?));
         }
 
-        let page = self.page.take_if(|page| page.is_due(cursor))?;
-        let spool = self.spool_of(&page.sink).await?;
+        let (sink, page) = self.page.take_if(|(_, page)| page.is_due(cursor))?;
+        let spool = self.spool_of(&sink).await?;
 
         // Without its rule, the page would count as exported although it has no records.
-        eligible_sinks(&node, page.kind).contains(&page.sink).then_some(())?;
+        eligible_sinks(&node, page.kind).contains(&sink).then_some(())?;
 
-        let (exports, count) = self.plan(&page)?;
+        let (exports, count) = self.plan(&sink, &page)?;
         let action = page.progress(count)?;
         if matches!(action, ResyncAction::Scanned { next: None, .. }) {
-            let what = if page.kind == ResyncKind::Alerts { "the open alerts" } else { "the status of all clients" };
-            tracing::info!(sink = &*page.sink, %partition, "exported {what} again");
+            let what = match page.kind {
+                ResyncKind::Statuses => "the status of all clients again",
+                ResyncKind::Alerts => "the open alerts again",
+                ResyncKind::Wills => "the wills of offline clients again",
+                ResyncKind::GapNotice => "a gap notice",
+            };
+            tracing::info!(sink = &*sink, %partition, "exported {what}");
         }
 
         let was_listed = matches!(page.selection, ClientSelection::Listed(_));
@@ -109,7 +111,7 @@ impl Resyncer {
             was_listed,
         };
 
-        let key = page.kind.key(&page.sink);
+        let key = page.kind.key(&sink);
         self.sent.insert(key.clone(), sent);
         Some((exports, ResyncUpdate { partition, sink: key, action }))
     }
@@ -121,7 +123,7 @@ impl Resyncer {
         waiting
     }
 
-    /// Chooses the resync that has waited longest, and its next clients.
+    /// Chooses a gap notice or else the resync that has waited longest, and its next clients.
     async fn choose(&self, waiting: Vec<Arc<str>>) -> Option<(Arc<str>, ClientSelection)> {
         let mut ready = Vec::new();
         for key in waiting {
@@ -130,7 +132,8 @@ impl Resyncer {
             }
         }
 
-        let key = ready.into_iter().min_by_key(|key| self.sent.get(key).map(|sent| sent.at))?;
+        let is_notice = |key: &str| ResyncKind::parse_key(key).0 == ResyncKind::GapNotice;
+        let key = ready.into_iter().min_by_key(|key| (!is_notice(key), self.sent.get(key).map(|sent| sent.at)))?;
         let was_listed = self.sent.get(&key).is_some_and(|sent| sent.was_listed);
         let selection = self.leader.inspect(|spools| {
             let (_, Resync { clients, scan }) = spools.resyncs().of(self.partition).find(|(name, _)| **name == key)?;
@@ -170,10 +173,10 @@ impl Resyncer {
 
     /// Returns the records for the first clients of the page, and the number of their items. They cost no quota,
     /// because they would take it from the devices that return after a restore.
-    fn plan(&self, page: &Page) -> Option<(Vec<Export>, usize)> {
+    fn plan(&self, sink: &Arc<str>, page: &ResyncPage) -> Option<(Vec<Export>, usize)> {
         let node = &self.leader.node;
-        let id = SpoolId::Sink(page.sink.clone());
-        let limit = node.broker.exporter.spool_limit(&page.sink, node.sinks.load().get(&page.sink)?);
+        let id = SpoolId::Sink(sink.clone());
+        let limit = node.broker.exporter.spool_limit(sink, node.sinks.load().get(sink)?);
         let partitions = u64::from(node.replication.groups().topology().partitions.max(1));
         let bytes_max = PAGE_BYTES_MAX.min(limit / SPOOL_SHARE_DIVISOR / partitions);
 
@@ -183,25 +186,37 @@ impl Resyncer {
 
         // A spool's first export names its stream. The old time of an alert would repeat a name from before a restore.
         let unix_ms = wall_clock().unix_ms();
-        // The progress is a client id, so the alerts of one client stay together.
-        for items in page.found.clients.chunk_by(|one, next| one.0 == next.0) {
-            let planned: Vec<_> = items
-                .iter()
-                .filter_map(|(client_id, last)| match page.kind {
-                    ResyncKind::Statuses => feed_records::of_status(node, self.partition, client_id, last.as_deref()),
-                    ResyncKind::Alerts => feed_records::of_open_alert(node, self.partition, last.as_deref()?),
-                })
-                .filter_map(|record| feed_records::plan(node, &record))
-                .flat_map(|planned| planned.exports)
-                .collect();
-
+        // Returns false if the spool is full.
+        let mut add = |records: Vec<Record>| {
+            let planned = records.iter().filter_map(|record| feed_records::plan(node, record));
+            let planned = Vec::from_iter(planned.flat_map(|planned| planned.exports));
             if bytes > bytes_max || planned.iter().any(|export| export.dropped.contains(&id)) {
-                break;
+                return false;
             }
 
             for export in planned.into_iter().filter(|export| export.spools.contains(&id)) {
                 bytes += export.record.spool_bytes();
                 exports.push(Export { record: export.record, unix_ms, spools: vec![id.clone()], dropped: Vec::new() });
+            }
+
+            true
+        };
+
+        if page.kind == ResyncKind::GapNotice {
+            add(vec![feed_records::of_gap(node, None)?]).then_some(())?;
+        }
+
+        // The progress is a client id, so the alerts of one client stay together.
+        for items in page.found.clients.chunk_by(|one, next| one.0 == next.0) {
+            let records = items.iter().filter_map(|(client_id, last)| match page.kind {
+                ResyncKind::Statuses => feed_records::of_status(node, self.partition, client_id, last.as_deref()),
+                ResyncKind::Alerts => feed_records::of_open_alert(node, self.partition, last.as_deref()?),
+                ResyncKind::Wills => feed_records::of_last_will(node, self.partition, last.as_deref()?),
+                ResyncKind::GapNotice => None,
+            });
+
+            if !add(records.collect()) {
+                break;
             }
 
             count += items.len();

@@ -29,6 +29,7 @@ pub(super) fn sinks_to_resync(steps: &[RestoreStep], kind: ResyncKind) -> Vec<Ar
         // Only a disconnect can correct a status, because a restore leaves every client offline.
         ResyncKind::Statuses => EventKind::Disconnected,
         ResyncKind::Alerts => EventKind::AlertRaised,
+        ResyncKind::Wills | ResyncKind::GapNotice => return Vec::new(),
     };
 
     let rules = resources(steps).filter(|(key, _)| key.kind == RuleKind::PATH).filter_map(|(key, resource)| {

@@ -118,7 +118,7 @@ impl RestoreJob {
         let clocks = RestoreClocks { cluster_offset_ms, now: began_at };
         let settings = end_times::age(&mut steps, head.taken_at, began_at);
         let mut expired = warnings::Expired { settings, ..Default::default() };
-        let resyncs = ResyncKind::ALL.map(|kind| (kind, integrations::sinks_to_resync(&steps, kind)));
+        let resyncs = ResyncKind::OF_STATE.map(|kind| (kind, integrations::sinks_to_resync(&steps, kind)));
         let mut spools = SpoolRestore::new(&steps, begun.partitions);
 
         // An interrupted attempt may have begun to disable them. This one then finishes that.

@@ -1,8 +1,8 @@
 //! Selects the feed entries that are copied into an inbox group with one Raft proposal.
 
-use rollcall_presence::{ConnectionDetails, FeedEntry, Transition};
+use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::FeedRead;
-use rollcall_types::{FeedPosition, Message, QoS};
+use rollcall_types::{FeedPosition, QoS};
 use std::sync::Arc;
 
 pub(crate) const BATCH_ENTRIES_MAX: usize = 256;
@@ -36,7 +36,6 @@ impl<'a> IngestBatch<'a> {
                 Transition::WillDue(will) | Transition::WillReissued(will) => {
                     let next = read.entries.get(place + 1).map(Arc::as_ref);
                     if will.message.qos != QoS::AtMostOnce && !next.is_some_and(|next| next.triggered_will(entry)) {
-                        bytes += will_bytes(&will.message);
                         portion.entries.push(entry);
                     }
                 }
@@ -45,8 +44,7 @@ impl<'a> IngestBatch<'a> {
                 }
             }
 
-            bytes +=
-                entry.client_id.as_str().len() + entry.facts.as_ref().map_or("", ConnectionDetails::username).len();
+            bytes += entry.content_bytes();
             portion.through = entry.position;
         }
 
@@ -54,20 +52,14 @@ impl<'a> IngestBatch<'a> {
     }
 }
 
-fn will_bytes(Message { topic, payload, properties, .. }: &Message) -> usize {
-    let texts = [&properties.content_type, &properties.response_topic].into_iter().flatten().map(String::len);
-    // Add 2 bytes per user property, so that one with an empty name and value also counts towards the size.
-    let user = properties.user.iter().map(|(name, value)| name.len() + value.len() + 2);
-    let data = properties.correlation_data.as_ref().map_or(0, Vec::len);
-    topic.len() + payload.len() + data + texts.chain(user).sum::<usize>()
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use rollcall_types::{ClientId, ClusterTime, Epoch, Incarnation, LogIndex, MessageProperties, NodeId, Owner, Will};
+    use rollcall_types::{
+        ClientId, ClusterTime, Epoch, Incarnation, LogIndex, Message, MessageProperties, NodeId, Owner, Will,
+    };
 
     const END: u32 = u32::MAX;
 

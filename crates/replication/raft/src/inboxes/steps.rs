@@ -44,8 +44,10 @@ pub(crate) async fn propose_with_retry(groups: &Groups, group: InboxGroup, propo
 pub(crate) async fn propose_maintenance(groups: &Groups, group: InboxGroup, step: InboxMaintenance) -> Option<Outcome> {
     // A command that copies messages from a feed is never forwarded to another leader. Its messages were selected using
     // the local state, which may lack subscriptions if this node is no longer the leader.
-    let is_local_only =
-        matches!(&step, InboxMaintenance::Ingest(ingest) if matches!(ingest.source, IngestSource::Feed { .. }));
+    let is_local_only = match &step {
+        InboxMaintenance::Ingest(ingest) => matches!(ingest.source, IngestSource::Feed { .. }),
+        step => matches!(step, InboxMaintenance::Repeat(_)),
+    };
 
     let proposal = Proposal::from_step(&Step::Maintenance(step))?;
     let outcome = if is_local_only {

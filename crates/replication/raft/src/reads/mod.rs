@@ -9,5 +9,6 @@ pub(crate) mod queries;
 pub(crate) mod read_point;
 pub(crate) mod reader;
 pub(crate) mod reply;
+pub(crate) mod resync_page;
 pub(crate) mod waiters;
 pub(crate) mod wire;

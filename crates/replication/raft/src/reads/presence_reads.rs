@@ -59,6 +59,8 @@ pub(crate) enum PartitionQuery {
     Epochs(ClientId),
     /// The raise events of the selected clients' open alerts. Since format version 9.
     OpenAlerts(ClientSelection),
+    /// The published wills of those selected clients that are still offline. Since format version 11.
+    LastWills(ClientSelection),
 }
 
 /// A partition's response to a query.
@@ -342,6 +344,9 @@ pub(crate) fn query_state(partition: &Partition, query: &PartitionQuery) -> Part
         ),
         PartitionQuery::LastTransitions(selection) => {
             PartitionQueryResult::LastTransitions(state.clients().last_transitions(selection))
+        }
+        PartitionQuery::LastWills(selection) => {
+            PartitionQueryResult::LastTransitions(state.clients().last_wills(selection))
         }
         // The events that raised the open alerts are returned in the same form as connects and disconnects.
         PartitionQuery::OpenAlerts(selection) => {

@@ -11,6 +11,7 @@ use crate::{
     reads::{
         presence_reads::{PartitionQuery, PartitionQueryResult, PartitionResponse, PresenceReads},
         reader::Reader,
+        resync_page::ResyncPage,
         waiters::Waiters,
     },
 };
@@ -21,6 +22,7 @@ use rollcall_contracts::{
     ClientListQuery, ClientsPage, KnownClient, ListedClient, OnlineStatus, PresenceQueries, PresenceQueryResult,
     StatusError,
 };
+use rollcall_inbox::ResyncKind;
 use rollcall_presence::{
     ClientFilter, ClientPage, ClientSearch, ClientSelection, ClientSummary, FoundClient, LastTransitions, Offline,
     PendingWill,
@@ -80,17 +82,28 @@ impl Queries {
         self.query_transitions(partition, PartitionQuery::LastTransitions(selection)).await
     }
 
-    /// Returns the raise events of some clients' open alerts.
-    pub async fn open_alerts(
+    /// Reads what a resync repeats for some clients of one partition.
+    pub async fn resync_page(
         &self,
         partition: PartitionId,
+        kind: ResyncKind,
         selection: ClientSelection,
-    ) -> Result<LastTransitions, StatusError> {
-        self.query_transitions(partition, PartitionQuery::OpenAlerts(selection)).await
+    ) -> Result<ResyncPage, StatusError> {
+        let query = match kind {
+            ResyncKind::Statuses => Some(PartitionQuery::LastTransitions(selection.clone())),
+            ResyncKind::Alerts => Some(PartitionQuery::OpenAlerts(selection.clone())),
+            ResyncKind::Wills => Some(PartitionQuery::LastWills(selection.clone())),
+            ResyncKind::GapNotice => None,
+        };
+
+        let found = match query {
+            Some(query) => self.query_transitions(partition, query).await?,
+            None => LastTransitions { clients: Vec::new(), is_complete: true, feed_end: None },
+        };
+
+        Ok(ResyncPage { kind, selection, found })
     }
 
-    /// Runs a `LastTransitions` query (connects and disconnects) or an `OpenAlerts` query. Both have the same kind of
-    /// result.
     async fn query_transitions(
         &self,
         partition: PartitionId,

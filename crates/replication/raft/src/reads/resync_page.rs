@@ -1,4 +1,4 @@
-//! A page of statuses or alerts that was read from a partition, and waits until the export of the feed has reached it.
+//! A page of statuses, wills or alerts that was read from a partition, and waits until the feed's reader has reached it.
 
 use rollcall_contracts::alert_change_of;
 use rollcall_inbox::{ResyncAction, ResyncKind};
@@ -6,22 +6,22 @@ use rollcall_presence::{ClientSelection, FeedEntry, LastTransitions, Transition}
 use rollcall_types::FeedPosition;
 use std::sync::Arc;
 
-pub(super) struct Page {
-    pub(super) kind: ResyncKind,
-    pub(super) sink: Arc<str>,
-    pub(super) selection: ClientSelection,
+pub struct ResyncPage {
+    pub kind: ResyncKind,
+    pub selection: ClientSelection,
     /// Ordered by client id.
-    pub(super) found: LastTransitions,
+    pub found: LastTransitions,
 }
 
-impl Page {
+impl ResyncPage {
     /// Returns true if no event that is older than the page follows the cursor.
-    pub(super) fn is_due(&self, cursor: FeedPosition) -> bool {
+    #[must_use]
+    pub fn is_due(&self, cursor: FeedPosition) -> bool {
         self.found.feed_end <= Some(cursor)
     }
 
     /// Applies an event that is exported before the page.
-    pub(super) fn observe(&mut self, entry: &Arc<FeedEntry>) {
+    pub fn observe(&mut self, entry: &Arc<FeedEntry>) {
         if Some(entry.position) <= self.found.feed_end {
             return;
         }
@@ -38,6 +38,8 @@ impl Page {
                 {
                     *last = Some(entry.clone())
                 }
+                // A will would contradict the messages of the new connection.
+                (ResyncKind::Wills, Transition::Connected) if *id == entry.client_id => *last = None,
                 // The only later event of an open alert is its clear.
                 (ResyncKind::Alerts, Transition::Alert(_)) => {
                     _ = last.take_if(|open| alert_id(open) == alert_id(entry))
@@ -48,7 +50,8 @@ impl Page {
     }
 
     /// Returns the progress after the first `count` items were exported, if there is any.
-    pub(super) fn progress(&self, count: usize) -> Option<ResyncAction> {
+    #[must_use]
+    pub fn progress(&self, count: usize) -> Option<ResyncAction> {
         let exported = self.found.clients.get(..count)?;
         let is_last = self.found.is_complete && count == self.found.clients.len();
         (count > 0 || is_last).then(|| match &self.selection {
@@ -63,6 +66,8 @@ impl Page {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+
     use super::*;
     use rollcall_contracts::encode_alert_change;
     use rollcall_fleets::{Alert, AlertChange, AlertCondition, AlertId, AlertRule, AlertSubject, ClearReason};
@@ -84,10 +89,10 @@ mod tests {
         })
     }
 
-    fn page_at_10() -> Page {
+    fn page_at_10() -> ResyncPage {
         let clients = ["a", "b"].map(|id| (ClientId::new(id).unwrap(), None)).to_vec();
         let found = LastTransitions { clients, is_complete: true, feed_end: Some(position(10)) };
-        Page { kind: ResyncKind::Statuses, sink: "out".into(), selection: ClientSelection::After(None), found }
+        ResyncPage { kind: ResyncKind::Statuses, selection: ClientSelection::After(None), found }
     }
 
     #[test]
@@ -99,6 +104,16 @@ mod tests {
         }
         let statuses: Vec<_> = page.found.clients.into_iter().map(|(_, last)| last).collect();
         assert_eq!(statuses, [None, Some(connect("b", 11))]);
+    }
+
+    #[test]
+    fn a_will_is_not_repeated_after_its_client_has_returned() {
+        let mut page = ResyncPage { kind: ResyncKind::Wills, ..page_at_10() };
+        page.found.clients.iter_mut().for_each(|(id, will)| *will = Some(connect(id.as_str(), 1)));
+
+        page.observe(&connect("b", 11));
+
+        assert_eq!(Vec::from_iter(page.found.clients.iter().map(|(_, will)| will.is_some())), [true, false]);
     }
 
     fn alert(number: u64, cleared: Option<ClearReason>) -> Arc<FeedEntry> {
@@ -126,7 +141,7 @@ mod tests {
     #[test]
     fn an_alert_is_not_repeated_after_its_clear_and_is_never_a_status() {
         let mut statuses = page_at_10();
-        let mut alerts = Page { kind: ResyncKind::Alerts, ..page_at_10() };
+        let mut alerts = ResyncPage { kind: ResyncKind::Alerts, ..page_at_10() };
         alerts.found.clients = [1, 2].map(|number| (ClientId::new("a").unwrap(), Some(alert(number, None)))).to_vec();
 
         for entry in [connect("a", 11), alert(2, Some(ClearReason::Resolved)), alert(3, None)] {
@@ -134,7 +149,7 @@ mod tests {
             alerts.observe(&entry);
         }
 
-        let entries = |page: Page| Vec::from_iter(page.found.clients.into_iter().map(|(_, last)| last));
+        let entries = |page: ResyncPage| Vec::from_iter(page.found.clients.into_iter().map(|(_, last)| last));
         assert_eq!(entries(alerts), [Some(alert(1, None)), None]);
         assert_eq!(entries(statuses), [Some(connect("a", 11)), None]);
     }
@@ -143,7 +158,7 @@ mod tests {
     fn a_row_with_a_suffix_gets_its_clear_but_not_the_status_of_another_client() {
         let rows = vec![(ClientId::new("a/1").unwrap(), Some(alert(1, None)))];
         for (kind, expected) in [(ResyncKind::Alerts, None), (ResyncKind::Statuses, Some(alert(1, None)))] {
-            let mut page = Page { kind, ..page_at_10() };
+            let mut page = ResyncPage { kind, ..page_at_10() };
             page.found.clients.clone_from(&rows);
 
             page.observe(&connect("a", 11));

@@ -15,7 +15,7 @@ use crate::{
 use rollcall_fleets::{FleetCommand, FleetOutcome, FleetState, RuleExtensions};
 use rollcall_identities::{IdentityCommand, IdentityOutcome, IdentityState};
 use rollcall_presence::{
-    Outcome, OwedWills, PartitionCommand, PartitionLimits, PartitionState, SessionEpochs, StoredRevocations,
+    LastWills, Outcome, OwedWills, PartitionCommand, PartitionLimits, PartitionState, SessionEpochs, StoredRevocations,
     TakeoverWills, Watches,
 };
 use rollcall_retained::{RecentWriters, RetainedCommand, RetainedOutcome, RetainedState, TopicVersions};
@@ -53,6 +53,7 @@ enum Section<'a> {
     /// Follows `Fleets`.
     AlertRules(RuleExtensions<'a>),
     OwedWills(Box<Cow<'a, OwedWills>>),
+    LastWills(Cow<'a, LastWills>),
 }
 
 /// One log entry of a partition.
@@ -201,6 +202,10 @@ impl ReplicatedState for Partition {
             sections.push(Section::OwedWills(Box::new(Cow::Borrowed(self.presence.owed_wills()))));
         }
 
+        if !self.presence.last_wills().is_empty() {
+            sections.push(Section::LastWills(Cow::Borrowed(self.presence.last_wills())));
+        }
+
         stream::write_as(output, PARTITION_FORMAT_VERSION, &(whole, self.presence.session_epochs(), sections))
     }
 
@@ -234,6 +239,7 @@ impl ReplicatedState for Partition {
                 Section::Fleets(fleets) => partition.fleets = Cow::into_owned(*fleets),
                 Section::AlertRules(extensions) => partition.fleets.set_extensions(extensions),
                 Section::OwedWills(wills) => partition.presence.set_owed_wills(Cow::into_owned(*wills)),
+                Section::LastWills(wills) => partition.presence.set_last_wills(wills.into_owned()),
                 Section::TakeoverWills(wills) => partition.presence.set_takeover_wills(Cow::into_owned(*wills)),
             }
         }

@@ -9,7 +9,7 @@ use rollcall_types::QueuePolicy;
 use crate::command::Capacity;
 use crate::limits::{Budget, HEADROOM_MESSAGES, INBOX_BYTES};
 use crate::outcome::UNREPORTED_MAX;
-use crate::parts::delivery::{DELIVERY_BYTES, Delivery};
+use crate::parts::delivery::DELIVERY_BYTES;
 use crate::parts::inbox::{Inbox, Slot};
 use crate::shared_storage::{SharedStorage, StorageUsage};
 
@@ -124,10 +124,17 @@ impl Budget<'_> {
 
     /// Returns true if a will or an event may enter a full queue. It has no publisher that could wait, so only the end of
     /// the storage limits it. Half of the connected clients' part of the reserve stays free.
-    pub(crate) fn has_room_for_event(&self, delivery: &Delivery) -> bool {
+    pub(crate) fn has_room_for_event(&self, bytes: u32) -> bool {
         let size = self.storage_size();
         let free = self.free_below(CONNECTED_POOL_EIGHTHS);
-        free.bytes > size.bytes / 16 + u64::from(delivery.bytes) && free.memory_bytes > size.memory_bytes / 16
+        free.bytes > size.bytes / 16 + u64::from(bytes) && free.memory_bytes > size.memory_bytes / 16
+    }
+
+    /// Returns true if the inbox may get a page of repeated wills or events. A connected client that has read everything
+    /// gets one even at the end of the storage.
+    pub(crate) fn has_room_for_repetition(&self, inbox: &Inbox) -> bool {
+        let mut queues = [Some(QueueLoad::of(inbox)), self.kept_load(inbox)].into_iter().flatten();
+        queues.all(|queue| self.is_below_half(queue, 0) || (queue.messages == 0 && inbox.connection.is_some()))
     }
 
     /// Returns the most sessions that the group stores. They may take half of its part of the storage.

@@ -1,4 +1,4 @@
-//! Tracks the clients whose status or alerts must be exported to a sink again. These types are stored since format 8.
+//! Tracks the clients whose status, will or alerts must be exported to a sink again. These types are stored since format 8.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,36 +9,46 @@ use serde::{Deserialize, Serialize};
 /// Once the listed client ids of one resync have this size, a further list starts a scan of all clients instead.
 const LISTED_BYTES_MAX: usize = 128 << 10;
 
-/// No resource name contains a slash.
-const ALERTS_SUFFIX: &str = "/alerts";
-
-/// What a resync exports. A sink's two resyncs are independent, because each waits until a rule selects its events.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What a resync repeats. The resyncs of a sink are independent, because each waits until a rule selects its events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ResyncKind {
     Statuses,
     Alerts,
+    /// Since format 11.
+    Wills,
+    /// One record that tells a sink of what its full spool has dropped. Since format 11.
+    GapNotice,
 }
 
 impl ResyncKind {
     /// In the order of declaration, so that `kind as usize` is an index.
-    pub const ALL: [ResyncKind; 2] = [ResyncKind::Statuses, ResyncKind::Alerts];
+    pub const ALL: [ResyncKind; 4] = [Self::Statuses, Self::Alerts, Self::Wills, Self::GapNotice];
+    /// The kinds that describe the present, so that an operator or a restore may request them at any time.
+    pub const OF_STATE: [ResyncKind; 2] = [Self::Statuses, Self::Alerts];
+
+    /// No resource name contains a slash.
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::Statuses => "",
+            Self::Alerts => "/alerts",
+            Self::Wills => "/wills",
+            Self::GapNotice => "/gap",
+        }
+    }
 
     /// Returns the key under which this resync of the sink is stored.
     #[must_use]
     pub fn key(self, sink: &str) -> Arc<str> {
-        match self {
-            ResyncKind::Statuses => sink.into(),
-            ResyncKind::Alerts => format!("{sink}{ALERTS_SUFFIX}").into(),
-        }
+        format!("{sink}{}", self.suffix()).into()
     }
 
     /// Returns the kind and the sink of a key.
     #[must_use]
     pub fn parse_key(key: &str) -> (ResyncKind, Arc<str>) {
-        match key.strip_suffix(ALERTS_SUFFIX) {
-            Some(sink) => (ResyncKind::Alerts, sink.into()),
-            None => (ResyncKind::Statuses, key.into()),
-        }
+        let (sink, suffix) = key.split_at(key.find('/').unwrap_or(key.len()));
+        let kind = Self::ALL.into_iter().find(|kind| kind.suffix() == suffix);
+
+        (kind.unwrap_or(Self::Statuses), sink.into())
     }
 }
 
@@ -56,6 +66,20 @@ pub struct ResyncScan {
     pub after: Option<ClientId>,
     /// Another pass follows. A new request does not restart this one, because it might then never reach the last clients.
     repeats: bool,
+}
+
+impl ResyncScan {
+    pub(crate) fn request_again(&mut self) {
+        self.repeats = self.after.is_some();
+    }
+
+    /// Continues after `next`, or ends the pass without it. Returns `None` if no further pass follows.
+    pub(crate) fn advanced(self, next: Option<&ClientId>) -> Option<ResyncScan> {
+        match next {
+            Some(_) => Some(ResyncScan { after: next.cloned(), ..self }),
+            None => self.repeats.then(ResyncScan::default),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,10 +140,7 @@ impl Resyncs {
         let mut resync = self.0.remove(&key).unwrap_or_default();
         match action {
             ResyncAction::Request(clients) if resync.has_capacity() => resync.clients.extend(clients.iter().cloned()),
-            ResyncAction::Request(_) | ResyncAction::RequestAll => {
-                let scan = resync.scan.get_or_insert_default();
-                scan.repeats = scan.after.is_some();
-            }
+            ResyncAction::Request(_) | ResyncAction::RequestAll => resync.scan.get_or_insert_default().request_again(),
             ResyncAction::Exported(clients) => {
                 for client_id in clients {
                     resync.clients.remove(client_id);
@@ -127,10 +148,7 @@ impl Resyncs {
             }
             ResyncAction::Scanned { after, next } => {
                 if let Some(scan) = resync.scan.take_if(|scan| scan.after == *after) {
-                    resync.scan = match next {
-                        Some(_) => Some(ResyncScan { after: next.clone(), ..scan }),
-                        None => scan.repeats.then(ResyncScan::default),
-                    };
+                    resync.scan = scan.advanced(next.as_ref());
                 }
             }
             ResyncAction::Cancel => return,

@@ -2,4 +2,5 @@
 //! operation. A `place` argument is the log position of the operation's first message.
 
 mod publish;
+mod repeat;
 mod sessions;

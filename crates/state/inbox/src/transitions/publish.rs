@@ -19,6 +19,7 @@ use rollcall_types::{ClientId, Epoch, InboxGroup, Message, QoS, QueuePolicy};
 
 use crate::command::{DirectMessage, Exports, Ingest, IngestSource, Operation, Publish, Republish, RepublishAction};
 use crate::limits::{Allowance, storage::QueueLoad};
+use crate::missed::{FeedRange, FeedSubscriber};
 use crate::outcome::{EndedSession, EnqueueResult, Outcome};
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::{Inbox, Slot};
@@ -27,6 +28,7 @@ use crate::query::LogPosition;
 use crate::queues::NO_DEDUPLICATION_ID;
 use crate::recipients::{MemberChoice, Recipients};
 use crate::spool::pinned::ReceiptChange;
+use crate::spool::resync::ResyncKind;
 use crate::state::InboxState;
 
 /// The match buffer shrinks to this capacity after each message.
@@ -36,6 +38,7 @@ const MATCH_BUFFER_CAPACITY: usize = 1024;
 const EVENTS_ROOT: &str = "$events/";
 /// A message on these topics is an event only if it comes from a feed. Clients of older releases could publish to them.
 const ALERT_TOPICS: [&str; 2] = ["$rollcall-alerts/raised", "$rollcall-alerts/cleared"];
+const STATUS_TOPICS: [&str; 2] = ["$events/client_connected", "$events/client_disconnected"];
 
 /// A message that is being delivered to inboxes.
 #[derive(Clone, Copy)]
@@ -43,8 +46,8 @@ struct IncomingMessage<'a> {
     message: &'a Message,
     /// The message's deduplication id. See [`crate::Publish::id`].
     id: u64,
-    /// True for a will or an event from a feed. Such a message has no publisher that could be rejected.
-    is_from_feed: bool,
+    /// The batch of a will or an event from a feed. Such a message has no publisher that could be rejected.
+    feed: Option<FeedRange>,
     /// The number of inboxes that the message is being fanned out to.
     recipients: usize,
 }
@@ -52,7 +55,19 @@ struct IncomingMessage<'a> {
 impl IncomingMessage<'_> {
     fn is_event(self) -> bool {
         self.message.topic.starts_with(EVENTS_ROOT)
-            || (self.is_from_feed && ALERT_TOPICS.contains(&self.message.topic.as_str()))
+            || (self.feed.is_some() && ALERT_TOPICS.contains(&self.message.topic.as_str()))
+    }
+
+    /// Returns what must be repeated for a subscriber that misses this message.
+    fn missed(self) -> Option<(ResyncKind, FeedRange)> {
+        let kind = match self.message.topic.as_str() {
+            topic if STATUS_TOPICS.contains(&topic) => ResyncKind::Statuses,
+            topic if ALERT_TOPICS.contains(&topic) => ResyncKind::Alerts,
+            _ if self.is_event() => return None,
+            _ => ResyncKind::Wills,
+        };
+
+        Some((kind, self.feed?))
     }
 }
 
@@ -66,8 +81,7 @@ impl InboxState {
             }
         }
 
-        let is_from_feed = false;
-        let queued = self.fan_out(publish, position, is_from_feed);
+        let queued = self.fan_out(publish, position, None);
 
         // `Outcome::Unmatched` exists only in storage format 8 and later.
         let is_unmatched = queued.inboxes == 0 && self.stored.has_format_8() && !self.has_subscriber(publish);
@@ -113,8 +127,7 @@ impl InboxState {
         other_groups: &[(InboxGroup, Recipients)],
         position: LogPosition,
     ) -> EnqueueResult {
-        let is_from_feed = false;
-        let queued = self.fan_out_or_orphan(publish, position, is_from_feed);
+        let queued = self.fan_out_or_orphan(publish, position, None);
 
         for (group, recipients) in other_groups {
             let delivery = Delivery::new(&publish.message, position, self.stored.time);
@@ -140,8 +153,7 @@ impl InboxState {
         // `Delivery::direct` returns `None` for QoS 0, which this command does not queue.
         let mut queued = EnqueueResult::default();
         if let Some(delivery) = Delivery::direct(direct, position, now) {
-            let incoming =
-                IncomingMessage { message: &direct.message, id: direct.id, is_from_feed: false, recipients: 1 };
+            let incoming = IncomingMessage { message: &direct.message, id: direct.id, feed: None, recipients: 1 };
             self.enqueue(slot, delivery, incoming, &mut queued);
         }
 
@@ -151,9 +163,14 @@ impl InboxState {
     /// Fans out a message for which this group is finally responsible: its proposer will not retry it in another group.
     /// If no member of a shared subscription accepts the message, it is stored as an orphan. If the orphans have no
     /// space either, the queue policy decides what is dropped.
-    fn fan_out_or_orphan(&mut self, publish: &Publish, position: LogPosition, is_from_feed: bool) -> EnqueueResult {
+    pub(super) fn fan_out_or_orphan(
+        &mut self,
+        publish: &Publish,
+        position: LogPosition,
+        feed: Option<FeedRange>,
+    ) -> EnqueueResult {
         let message = &publish.message;
-        let mut queued = self.fan_out(publish, position, is_from_feed);
+        let mut queued = self.fan_out(publish, position, feed);
 
         // `unserved` lists the shared subscriptions in which no member accepted the message.
         for filter in std::mem::take(&mut queued.unserved) {
@@ -164,7 +181,7 @@ impl InboxState {
                 continue;
             };
 
-            let incoming = IncomingMessage { message, id: publish.id, is_from_feed, recipients: 1 };
+            let incoming = IncomingMessage { message, id: publish.id, feed, recipients: 1 };
 
             // An orphan is stored if there is space to park it, or if the policy `reject` of older formats lets it
             // exceed the limits. A transferred message was accepted earlier and is only being moved, so it is always stored.
@@ -185,7 +202,7 @@ impl InboxState {
             // Offer the message to a member although its inbox is full. The queue policy then decides what is dropped.
             let to = Recipients { shared: vec![filter], choice: MemberChoice::Overflow, ..Recipients::default() };
             let overflow = Publish { to, ..publish.clone() };
-            let overflow_result = self.fan_out(&overflow, position, is_from_feed);
+            let overflow_result = self.fan_out(&overflow, position, feed);
             let found_member = overflow_result.unserved.is_empty();
             if found_member {
                 continue;
@@ -196,6 +213,7 @@ impl InboxState {
                 self.queues.park(&mut self.stored, delivery);
             } else {
                 self.queues.count_shared_drop(&mut self.stored, &delivery);
+                self.record_miss(None, &delivery, incoming);
             }
         }
 
@@ -204,9 +222,9 @@ impl InboxState {
 
     /// Queues the message in each inbox with a matching non-shared subscription, and for one member of each shared
     /// subscription that `publish.to` lists. The result names the shared subscriptions for which no member was found.
-    fn fan_out(&mut self, publish: &Publish, position: LogPosition, is_from_feed: bool) -> EnqueueResult {
+    fn fan_out(&mut self, publish: &Publish, position: LogPosition, feed: Option<FeedRange>) -> EnqueueResult {
         // Each shared subscription has one recipient. `enqueue_for_non_shared` replaces the 1 with its own count.
-        let incoming = IncomingMessage { message: &publish.message, id: publish.id, is_from_feed, recipients: 1 };
+        let incoming = IncomingMessage { message: &publish.message, id: publish.id, feed, recipients: 1 };
         let published = Delivery::new(&publish.message, position, self.stored.time);
         let mut queued = EnqueueResult::default();
 
@@ -236,7 +254,7 @@ impl InboxState {
         // Only the QoS 0 check below uses this value: the log index up to which the node that proposed the message knew
         // this group's routes, and thus which clients are offline. A message from a feed is proposed by the group's own
         // leader, which knows all routes.
-        let known_up_to = if incoming.is_from_feed { self.stored.index } else { publish.to.routes_index };
+        let known_up_to = if incoming.feed.is_some() { self.stored.index } else { publish.to.routes_index };
 
         // The buffer is reused, which saves an allocation for each message.
         let mut matches = std::mem::take(&mut self.matches);
@@ -326,7 +344,7 @@ impl InboxState {
 
     /// Collects each matching inbox once, with the options of its matching subscriptions merged. The result does not
     /// depend on the table's iteration order.
-    fn find_matches(&self, publish: &Publish, matches: &mut Vec<(Slot, Options)>) {
+    pub(super) fn find_matches(&self, publish: &Publish, matches: &mut Vec<(Slot, Options)>) {
         let is_publisher = |slot: Slot| {
             let publisher_and_inbox = publish.publisher.as_ref().zip(self.stored.inboxes.get(slot));
             publisher_and_inbox.is_some_and(|((client_id, _), inbox)| *client_id == inbox.client_id)
@@ -387,6 +405,7 @@ impl InboxState {
                 queued.inboxes += 1;
             } else {
                 self.queues.count_drop(&mut self.stored, slot, &delivery);
+                self.record_miss(Some(slot), &delivery, incoming);
             }
 
             // A subscriber to `$events/` or to alerts is notified that it has missed a message.
@@ -417,7 +436,8 @@ impl InboxState {
         let policy = budget.policy_of(kept.inbox);
         let is_below_half = budget.is_below_half(kept, delivery.bytes.into());
         if !budget.fits(kept, delivery.bytes.into()) && !self.may_exceed_limits(policy, incoming, &delivery) {
-            return self.queues.count_drop(&mut self.stored, slot, &delivery);
+            self.queues.count_drop(&mut self.stored, slot, &delivery);
+            return self.record_miss(Some(slot), &delivery, incoming);
         }
 
         queued.inboxes += 1;
@@ -440,6 +460,27 @@ impl InboxState {
         }
     }
 
+    /// Schedules the repetition of a dropped will or event, unless an operator has chosen a policy that drops.
+    fn record_miss(&mut self, slot: Option<Slot>, delivery: &Delivery, incoming: IncomingMessage<'_>) {
+        let Some((kind, range)) = incoming.missed().filter(|_| self.stored.has_format_11()) else { return };
+        let inbox = slot.and_then(|slot| self.stored.inboxes.get(slot));
+        let policy = inbox.map_or(self.stored.policy, |inbox| self.budget().policy_of(inbox));
+        if delivery.is_qos_0() || policy.is_none_or(QueuePolicy::drops) {
+            return;
+        }
+
+        let subscriber = match (delivery.shared(), inbox) {
+            (Some(filter), _) => FeedSubscriber::Share(filter.clone()),
+            (None, Some(inbox)) => FeedSubscriber::Session(inbox.client_id.clone()),
+            (None, None) => return,
+        };
+        self.stored.missed.record(subscriber, kind, range);
+
+        if let Some(slot) = slot.filter(|_| kind == ResyncKind::Wills) {
+            self.queues.record_missed_event(&mut self.stored, slot);
+        }
+    }
+
     /// Returns true if the message may enter a full queue. Unless the policy drops, the publisher's node checks for space
     /// before it proposes a message, so only those that were in flight arrive at a full queue.
     fn may_exceed_limits(
@@ -449,11 +490,11 @@ impl InboxState {
         delivery: &Delivery,
     ) -> bool {
         let budget = self.budget();
-        let has_publisher = !incoming.is_from_feed && !incoming.is_event();
+        let has_publisher = incoming.feed.is_none() && !incoming.is_event();
 
         match policy {
             Some(policy) if policy.drops() => false,
-            Some(_) if self.stored.has_format_11() => has_publisher || budget.has_room_for_event(delivery),
+            Some(_) if self.stored.has_format_11() => has_publisher || budget.has_room_for_event(delivery.bytes),
             Some(_) => has_publisher && budget.group_bytes() / 2 < budget.group_bytes_max(),
             None => false,
         }
@@ -546,9 +587,14 @@ impl InboxState {
         }
 
         // Each message has its own position within the log entry.
-        let is_from_feed = matches!(ingest.source, IngestSource::Feed { .. });
+        let feed = match ingest.source {
+            IngestSource::Feed { partition, after, through } => {
+                Some(FeedRange { partition, after: after.unwrap_or_default(), through })
+            }
+            IngestSource::Group { .. } => None,
+        };
         for (publish, position) in ingest.messages.iter().zip(position.onwards()) {
-            self.fan_out_or_orphan(publish, position, is_from_feed);
+            self.fan_out_or_orphan(publish, position, feed);
         }
 
         // Raise the client's epoch past the closed connection, so that its late commands are rejected as stale.
@@ -640,7 +686,7 @@ impl InboxState {
 }
 
 /// Returns the queue entry of a message for a subscription with these options, or `None` if its QoS would be 0.
-fn delivery_with_options(published: &Delivery, message: &Message, options: Options) -> Option<Delivery> {
+pub(super) fn delivery_with_options(published: &Delivery, message: &Message, options: Options) -> Option<Delivery> {
     let qos = options.qos.min(message.qos);
     let retain = options.retain_as_published && message.retain;
     published.with_options(qos, retain, options.labels)

@@ -249,6 +249,7 @@ impl InboxState {
         let inbox = self.stored.inboxes.remove(slot)?;
         self.stored.drops.remove(&slot);
         self.stored.missed_events.remove(&slot);
+        self.stored.missed.remove_session(&inbox.client_id);
         self.stored.filling.remove(slot);
         self.stored.forget_detach(slot);
         self.queues.drops_to_report.remove(&slot);

@@ -194,3 +194,67 @@ fn the_commands_and_the_snapshot_of_format_11_keep_their_bytes() {
     assert_eq!(stored_bytes(&state), stored_bytes(&world.state));
     assert_eq!(state.keeping_filters(&client("car")).count(), 1);
 }
+
+/// Returns a world in which `a` has missed a will at the end of the storage, and `b` has got it.
+fn after_a_missed_will() -> World {
+    let mut world = world();
+    offline(&mut world, "a", "t");
+    fill(&mut world, "t");
+    offline(&mut world, "b", "t");
+
+    world.housekeep(storage(STORAGE_BYTES / 4));
+    world.housekeep(from_feed(vec![large("t")], &[], &[("car", 7)]));
+    assert_eq!(world.state.counts().dropped_full, 1);
+    world
+}
+
+fn repetition(step: RepetitionStep, next: Option<&str>, payload: &str) -> InboxMaintenance {
+    let will = Publish { publisher: Some((client("car"), Epoch(7))), ..publish("t", payload, AtLeastOnce) };
+    InboxMaintenance::Repeat(Repetition { step, next: next.map(client), messages: vec![will] }.into())
+}
+
+fn empty_queue(world: &mut World, name: &str) {
+    let attachment = world.attach(connection(name, 2)).attachment;
+    let InboxQueryResponse::Sessions(views) = world.answer(Query::Session(client(name))) else { panic!() };
+    world.report(below(attachment, views[0].messages.into()));
+}
+
+#[test]
+fn a_missed_will_is_repeated_once_to_its_subscriber_alone_when_that_has_room() {
+    let mut world = after_a_missed_will();
+    assert_eq!(world.state.next_repetition(PartitionId(2)), None);
+
+    empty_queue(&mut world, "a");
+    empty_queue(&mut world, "b");
+    let step = world.state.next_repetition(PartitionId(2)).unwrap();
+    assert_eq!((step.kind, &step.subscribers), (ResyncKind::Wills, &vec![FeedSubscriber::Session(client("a"))]));
+
+    for _ in 0..2 {
+        world.housekeep(repetition(step.clone(), Some("car"), "first"));
+    }
+    let step = world.state.next_repetition(PartitionId(2)).unwrap();
+    world.housekeep(repetition(step, None, "second"));
+
+    assert_eq!([world.inbox("a"), world.inbox("b")].map(|all| all.split_whitespace().count()), [2, 0]);
+    assert!(!world.state.has_missed(PartitionId(2)));
+    hold_in(11, "repetition-log", &[("log", world.log[world.log.len() - 2..].to_vec())]);
+}
+
+#[test]
+fn a_will_is_not_repeated_behind_a_message_of_its_next_connection() {
+    let mut world = after_a_missed_will();
+    empty_queue(&mut world, "a");
+    let step = world.state.next_repetition(PartitionId(2)).unwrap();
+
+    world.publish(Publish { publisher: Some((client("car"), Epoch(9))), ..publish("t", "online", AtLeastOnce) });
+    world.housekeep(repetition(step, None, "offline"));
+
+    assert!(world.inbox("a").ends_with(":online"), "{}", world.inbox("a"));
+}
+
+#[test]
+fn a_new_session_gets_nothing_that_the_previous_one_has_missed() {
+    let mut world = after_a_missed_will();
+    world.attach(Attach { session: Epoch(2), ..connection("a", 2) });
+    assert!(!world.state.has_missed(PartitionId(2)));
+}

@@ -47,6 +47,7 @@ impl PartitionState {
                     for client_id in self.forgetting.next_expired(&self.records, now, keep_ms, limit, must_keep) {
                         self.records.remove(client_id.as_str());
                         self.takeover_wills.reissued.remove(&client_id);
+                        self.timeline.last_wills.remove(&client_id);
                     }
                 }
                 MaintenanceStep::BoundFeed { entries_max } => self.timeline.feed.set_entries_max(entries_max),
@@ -283,6 +284,7 @@ impl PartitionState {
 
         self.records.remove(client_id.as_str());
         self.takeover_wills.reissued.remove(client_id);
+        self.timeline.last_wills.remove(client_id);
     }
 
     /// Collects connects and disconnects until [`Self::take_observed`]. The feed cannot serve this purpose, because one

@@ -2,8 +2,8 @@
 
 use crate::world::{World, client, details, owner, release, round_trip, will};
 use rollcall_presence::{
-    ClaimDetails, MaintenanceStep, OWED_WILLS_PER_CLIENT_MAX, Operation, Outcome, OwedSelection, PartitionState,
-    RECENT_WILL_MS, SenderReport, WillRecipient, WillReport,
+    ClaimDetails, ClientSelection, MaintenanceStep, OWED_WILLS_PER_CLIENT_MAX, Operation, Outcome, OwedSelection,
+    PartitionState, RECENT_WILL_MS, SenderReport, WillRecipient, WillReport,
 };
 use rollcall_types::{DisconnectReason, FeedPosition, Incarnation, NodeId, QoS};
 use stateright::{Checker, Model, Property};
@@ -54,6 +54,24 @@ fn each_recipient_is_owed_its_wills_however_short_the_feed_is() {
 
     assert_eq!(owed(&world.state, WillRecipient::Shares), [2]);
     assert_eq!(owed(&world.state, WillRecipient::RetainedStore), [3]);
+}
+
+#[test]
+fn the_last_will_outlasts_the_feed_until_its_client_returns() {
+    let last_wills = |world: &World| {
+        let found = world.state.clients().last_wills(&ClientSelection::After(None));
+        Vec::from_iter(found.clients.into_iter().map(|(_, will)| will.unwrap().epoch.0))
+    };
+
+    let mut world = active(0);
+    lose_connection(&mut world, QoS::AtLeastOnce, false);
+    lose_connection(&mut world, QoS::AtLeastOnce, false);
+    world.restore();
+    assert_eq!(last_wills(&world), [2]);
+
+    connect(&mut world, QoS::AtLeastOnce, false);
+    connect(&mut world, QoS::AtLeastOnce, false);
+    assert_eq!(last_wills(&world), [0; 0]);
 }
 
 #[test]

@@ -78,6 +78,7 @@ pub(crate) fn round_trip(state: &PartitionState) -> PartitionState {
     restored.set_watches(state.watches().clone());
     restored.set_takeover_wills(state.takeover_wills().clone());
     restored.set_owed_wills(state.owed_wills().clone());
+    restored.set_last_wills(state.last_wills().clone());
     restored
 }
 

@@ -125,6 +125,39 @@ fn retried_and_dropped_events_are_followed_by_the_current_status() {
 }
 
 #[test]
+fn dropped_wills_are_followed_by_a_gap_notice_and_the_wills_of_offline_clients() {
+    let cluster = start(one_node());
+    let consumer = Consumer { target: http_target(), statuses: Statuses::new() };
+    consumer.target.respond_with(|_| Some(503));
+    connect(&cluster, "wills", r#"SELECT topic FROM "gone/#", "$events/gap""#, &consumer.sink(true));
+    put(&cluster, "rules/filler", &json!({"sql": "SELECT * FROM \"filler\"", "sinks": ["wills"]}));
+
+    let filler = json!({"filler": "x".repeat(100_000)}).to_string();
+    assert_eq!(cluster.connect(0, "filler").publish_acknowledged("filler", filler.as_bytes(), false), Ok(0));
+    await_sink(&cluster, "wills", WITHIN, |status| status["pending"] == 1);
+
+    let device = |id: &str| {
+        let connect = user_connect(Version::V5, id).will(&format!("gone/{id}"), "", 1, false);
+        Connection::connect(cluster.nodes[0].addresses.mqtt, &connect).unwrap()
+    };
+    drop(["lost", "returned"].map(device));
+    await_sink(&cluster, "wills", WITHIN, |status| status["dropped"]["spool_full"] == 2);
+
+    let _returned = device("returned");
+    consumer.target.respond_with(|_| Some(200));
+
+    let mut topics = Vec::new();
+    deadline::until("the will", WITHIN, || {
+        let records = consumer.target.take_accepted().into_iter().map(|one| serde_json::from_slice::<Value>(&one.body));
+        topics.extend(records.filter_map(|record| Some(record.ok()?["topic"].as_str()?.to_owned())));
+
+        let has = |topic: &str| topics.iter().any(|one| one == topic);
+        if has("gone/lost") && has("$events/gap") { Ok(()) } else { Err(format!("{topics:?}")) }
+    });
+    assert!(!topics.contains(&"gone/returned".to_owned()), "{topics:?}");
+}
+
+#[test]
 fn dead_letters_and_a_disabled_rule_leave_no_outdated_status() {
     let (cluster, mut consumer) = start_with_consumer();
     consumer.target.respond_with(|_| Some(400));

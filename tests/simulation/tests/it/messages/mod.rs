@@ -10,6 +10,7 @@ mod lookups;
 mod losses;
 mod pattern_routes;
 mod pauses;
+mod repetitions;
 mod retained_first;
 mod retained_order;
 mod returns;

@@ -1,0 +1,99 @@
+//! Queues the newest wills and events again for the subscribers that have missed some.
+
+use std::collections::BTreeSet;
+
+use rollcall_types::PartitionId;
+
+use super::publish::delivery_with_options;
+use crate::command::{Publish, Repetition};
+use crate::missed::{FeedRange, FeedSubscriber, RepetitionStep};
+use crate::parts::delivery::Delivery;
+use crate::parts::inbox::Slot;
+use crate::query::LogPosition;
+use crate::recipients::Recipients;
+use crate::spool::resync::ResyncKind;
+use crate::state::InboxState;
+
+/// A page exceeds the limits of its queues, so this bounds what one page can add to the storage.
+const SUBSCRIBERS_PER_PAGE_MAX: usize = 256;
+
+impl InboxState {
+    /// Returns true if a subscriber waits for a repetition from this partition.
+    #[must_use]
+    pub fn has_missed(&self, partition: PartitionId) -> bool {
+        self.stored.missed.has_partition(partition)
+    }
+
+    /// Returns the page that the leader should repeat now, if a waiting subscriber has room.
+    #[must_use]
+    pub fn next_repetition(&self, partition: PartitionId) -> Option<RepetitionStep> {
+        let budget = self.budget();
+        let has_room = |subscriber: &FeedSubscriber| match subscriber {
+            FeedSubscriber::All => true,
+            FeedSubscriber::Session(id) => {
+                self.inbox_of(id).is_none_or(|(_, inbox)| budget.has_room_for_repetition(inbox))
+            }
+            FeedSubscriber::Share(filter) => !self.stored.parked.contains_key(filter) && budget.has_room_for_event(0),
+        };
+
+        self.stored.missed.next_step(partition, has_room, SUBSCRIBERS_PER_PAGE_MAX)
+    }
+
+    pub(crate) fn record_feed_gap(&mut self, range: FeedRange, kinds: &[ResyncKind]) {
+        for kind in kinds {
+            self.stored.missed.record(FeedSubscriber::All, *kind, range);
+        }
+    }
+
+    pub(crate) fn repeat(&mut self, Repetition { step, next, messages }: &Repetition, position: LogPosition) {
+        let mut is_for_all = false;
+        let mut slots = BTreeSet::new();
+        let mut shares = BTreeSet::new();
+        for subscriber in &step.subscribers {
+            match subscriber {
+                _ if !self.stored.missed.advance(subscriber, step, next.as_ref()) => {}
+                FeedSubscriber::All => is_for_all = true,
+                FeedSubscriber::Session(id) => slots.extend(self.inbox_of(id).map(|(slot, _)| slot)),
+                FeedSubscriber::Share(filter) => _ = shares.insert(filter),
+            }
+        }
+
+        for (publish, position) in messages.iter().zip(position.onwards()) {
+            if self.has_returned(publish) {
+                continue;
+            }
+
+            if publish.to.plain && !slots.is_empty() {
+                self.repeat_for_sessions(publish, &slots, position);
+            }
+
+            let shared = publish.to.shared.iter().filter(|filter| is_for_all || shares.contains(filter)).cloned();
+            let to =
+                Recipients { plain: publish.to.plain && is_for_all, shared: shared.collect(), ..publish.to.clone() };
+            self.fan_out_or_orphan(&Publish { to, ..publish.clone() }, position, Some(step.missed));
+        }
+    }
+
+    /// Returns true if a later connection of the will's client has published, which the will would contradict. The will
+    /// itself may have raised the known epoch by one.
+    fn has_returned(&self, will: &Publish) -> bool {
+        let Some((client_id, epoch)) = &will.publisher else { return false };
+        self.stored.epochs.get(client_id).is_some_and(|latest| latest.0 > epoch.0.saturating_add(1))
+    }
+
+    /// Ignores the limits. A page that fits only in part would be missed again, and the repetition might never end.
+    fn repeat_for_sessions(&mut self, publish: &Publish, slots: &BTreeSet<Slot>, position: LogPosition) {
+        let published = Delivery::new(&publish.message, position, self.stored.time);
+        let mut matches = Vec::new();
+        self.find_matches(publish, &mut matches);
+
+        for (slot, options) in matches.into_iter().filter(|(slot, _)| slots.contains(slot)) {
+            let is_suspended = options.is_suspended;
+            match delivery_with_options(&published, &publish.message, options) {
+                Some(delivery) if is_suspended => self.subscriptions().keep(slot, &publish.message.topic, delivery),
+                Some(delivery) => self.queues.append(&mut self.stored, slot, delivery, publish.id),
+                None => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! A persistent session that has missed wills or events gets a gap notice, and then each client's newest ones.
+#![allow(clippy::unwrap_used)]
+
+use rollcall_contracts::EventsGap;
+use rollcall_proto::Kind;
+use rollcall_raft::GroupsConfig;
+use rollcall_test_simulation::script::{Calls, Check, Client, Cluster, Connect, Setup, ensure, passes};
+use rollcall_types::QoS::AtLeastOnce;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+const FILTERS: [&str; 4] = ["status/#", "$events/client_connected", "$events/client_disconnected", EventsGap::TOPIC];
+const WITHIN_MS: u64 = 20_000;
+
+fn subscribe(c: &mut Cluster, node: u64, id: &str) -> Client {
+    let backend = c.connect(node, Connect::persistent(id));
+    FILTERS.into_iter().for_each(|filter| c.subscribe(&backend, filter, AtLeastOnce));
+    backend
+}
+
+fn device(c: &mut Cluster, node: u64, id: &str, will_bytes: usize) -> Client {
+    c.connect(node, Connect::clean(id).will(&format!("status/{id}"), &format!("{id:will_bytes$}"), AtLeastOnce))
+}
+
+/// Waits until the backend knows that all devices but the last are gone, from both their wills and their events.
+fn expect_status(c: &mut Cluster, backend: &Client, ids: &[String]) -> Check {
+    let (returned, gone) = ids.split_last().unwrap();
+    let has_will = |id: &String| backend.payloads().iter().any(|payload| payload.trim_end() == id);
+    let events = || Vec::from_iter(backend.payloads().iter().filter_map(|one| serde_json::from_str::<Value>(one).ok()));
+
+    c.within(WITHIN_MS, "the wills", |_| gone.iter().all(has_will))?;
+    c.within(WITHIN_MS, "the events", |_| {
+        let online: BTreeMap<_, _> = events()
+            .iter()
+            .filter_map(|it| Some((it["clientid"].as_str()?.to_owned(), it["online"] == true)))
+            .collect();
+        ids.iter().all(|id| online.get(id) == Some(&(id == returned)))
+    })?;
+
+    c.within(WITHIN_MS, "the gap notice", |_| events().iter().any(|event| event["event"] == "events.gap"))?;
+    ensure(!has_will(returned), "the will of a device that has returned was repeated")
+}
+
+#[test]
+fn the_end_of_the_storage_leaves_no_wrong_status() {
+    let mut setup = Setup { nodes: 3, ..Setup::default() };
+    setup.groups.inbox_limits.group_bytes = 200_000;
+
+    passes(setup, |c| {
+        subscribe(c, 1, "backend").disconnect();
+
+        let ids = Vec::from_iter((0..30).map(|number| format!("car{number}")));
+        for id in &ids {
+            device(c, 2, id, 16_000).abort();
+            c.run(50);
+        }
+
+        // The next leader knows what the backend has missed.
+        let leader = c.inbox_leader(0);
+        let other = leader % 3 + 1;
+        let _returned = device(c, other, &ids[29], 0);
+        c.kill(leader);
+
+        let backend = c.connect(other, Connect::persistent("backend"));
+        expect_status(c, &backend, &ids)
+    });
+}
+
+#[test]
+fn a_gap_in_the_feed_leaves_no_wrong_status() {
+    let groups = GroupsConfig { feed_entries_max: 8, ..GroupsConfig::default() };
+
+    passes(Setup { nodes: 2, holders: 2, partitions: 2, replicas: 1, groups, ..Setup::default() }, |c| {
+        let ids_in = |name: &str, partition, count| {
+            Vec::from_iter((0..).map(|n| format!("{name}{n}")).filter(|id| c.partition_of(id) == partition).take(count))
+        };
+        let ids = ids_in("car", 0, 12);
+        let backend = ids_in("backend", 1, 1).remove(0);
+
+        let replica = c.leader(0);
+        let leader = c.inbox_leader(1);
+        let backend = subscribe(c, leader, &backend);
+
+        let stalled = c.lose(Calls::of(Kind::ReadFeed).from(leader).replies());
+        for id in ids.iter().rev() {
+            device(c, replica, id, 0).abort();
+            c.run(50);
+        }
+        let _returned = device(c, replica, &ids[11], 0);
+        c.release(stalled);
+
+        expect_status(c, &backend, &ids)
+    });
+}
