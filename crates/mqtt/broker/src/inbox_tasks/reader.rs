@@ -150,10 +150,10 @@ impl InboxReader {
         }
 
         // Events are messages that the broker itself publishes. The page says how many of them the full inbox has
-        // dropped in total. The session stores that number. If it has grown, `delivery` marks the client to be
-        // notified.
-        let has_newly_missed_events = session.record_missed_events(page.missed_events);
-        self.delivery.record_missed_event(session, has_newly_missed_events);
+        // dropped in total. The first page can arrive before the session counts as connected.
+        if session.record_missed_events(page.missed_events) {
+            self.delivery.missed_events.lock().insert(session.number);
+        }
     }
 
     /// Tells the inbox group how far each connection has delivered its messages, in rounds.

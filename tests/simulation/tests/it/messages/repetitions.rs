@@ -7,10 +7,11 @@ use rollcall_raft::GroupsConfig;
 use rollcall_test_simulation::script::{Calls, Check, Client, Cluster, Connect, Setup, ensure, passes};
 use rollcall_types::QoS::AtLeastOnce;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const FILTERS: [&str; 4] = ["status/#", "$events/client_connected", "$events/client_disconnected", EventsGap::TOPIC];
-const WITHIN_MS: u64 = 20_000;
+const CHECK_INTERVAL_MS: u64 = 500;
+const CHECKS_MAX: usize = 40;
 
 fn subscribe(c: &mut Cluster, node: u64, id: &str) -> Client {
     let backend = c.connect(node, Connect::persistent(id));
@@ -25,20 +26,30 @@ fn device(c: &mut Cluster, node: u64, id: &str, will_bytes: usize) -> Client {
 /// Waits until the backend knows that all devices but the last are gone, from both their wills and their events.
 fn expect_status(c: &mut Cluster, backend: &Client, ids: &[String]) -> Check {
     let (returned, gone) = ids.split_last().unwrap();
-    let has_will = |id: &String| backend.payloads().iter().any(|payload| payload.trim_end() == id);
-    let events = || Vec::from_iter(backend.payloads().iter().filter_map(|one| serde_json::from_str::<Value>(one).ok()));
 
-    c.within(WITHIN_MS, "the wills", |_| gone.iter().all(has_will))?;
-    c.within(WITHIN_MS, "the events", |_| {
-        let online: BTreeMap<_, _> = events()
-            .iter()
-            .filter_map(|it| Some((it["clientid"].as_str()?.to_owned(), it["online"] == true)))
-            .collect();
-        ids.iter().all(|id| online.get(id) == Some(&(id == returned)))
-    })?;
+    let mut read = 0;
+    let mut wills = BTreeSet::new();
+    let mut online = BTreeMap::new();
+    let mut has_notice = false;
+    for _ in 0..CHECKS_MAX {
+        c.run(CHECK_INTERVAL_MS);
 
-    c.within(WITHIN_MS, "the gap notice", |_| events().iter().any(|event| event["event"] == "events.gap"))?;
-    ensure(!has_will(returned), "the will of a device that has returned was repeated")
+        for payload in backend.payloads().into_iter().skip(read) {
+            read += 1;
+            match serde_json::from_str::<Value>(&payload) {
+                Ok(event) if event["event"] == "events.gap" => has_notice = true,
+                Ok(event) => _ = online.insert(event["clientid"].as_str().unwrap().to_owned(), event["online"] == true),
+                Err(_) => _ = wills.insert(payload.trim_end().to_owned()),
+            }
+        }
+
+        let has_events = ids.iter().all(|id| online.get(id) == Some(&(id == returned)));
+        if has_notice && has_events && gone.iter().all(|id| wills.contains(id)) {
+            return ensure(!wills.contains(returned), "the will of a device that has returned was repeated");
+        }
+    }
+
+    ensure(false, format!("gap notice: {has_notice}, wills: {wills:?}, online: {online:?}"))
 }
 
 #[test]
