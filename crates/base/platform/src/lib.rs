@@ -14,4 +14,5 @@ pub mod net;
 pub mod open_files;
 pub mod private_files;
 pub mod process;
+pub mod retransmission;
 pub mod timer;
