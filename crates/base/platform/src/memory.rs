@@ -33,9 +33,10 @@ pub fn limit() -> Option<u64> {
 }
 
 /// Returns the files with the machine's memory and with the limits of this process's cgroup and its ancestors.
+/// Above `memory.high`, the kernel slows a process down so much that it loses its lease.
 fn limit_files(own_cgroups: &str) -> Vec<PathBuf> {
     let mut files = vec![PathBuf::from("/proc/meminfo")];
-    for (controller, file) in [("", "memory.max"), ("memory", "memory.limit_in_bytes")] {
+    for (controller, file) in [("", "memory.max"), ("", "memory.high"), ("memory", "memory.limit_in_bytes")] {
         files.extend(cgroups::directories(own_cgroups, controller).iter().map(|cgroup| cgroup.join(file)));
     }
     files
@@ -63,6 +64,9 @@ mod tests {
             "/sys/fs/cgroup/a.slice/b.service/memory.max",
             "/sys/fs/cgroup/a.slice/memory.max",
             "/sys/fs/cgroup/memory.max",
+            "/sys/fs/cgroup/a.slice/b.service/memory.high",
+            "/sys/fs/cgroup/a.slice/memory.high",
+            "/sys/fs/cgroup/memory.high",
             "/sys/fs/cgroup/memory/memory.limit_in_bytes",
         ];
         assert_eq!(limit_files("3:cpu:/other\n0::/a.slice/b.service\n"), expected.map(PathBuf::from));
