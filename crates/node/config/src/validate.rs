@@ -24,6 +24,8 @@ const USERNAME_BYTES_MAX: usize = 256;
 const TOKEN_BYTES_MIN: usize = 32;
 /// Each partition is a Raft group on every node that has a replica, so their number is limited.
 const PARTITIONS_MAX: u16 = 1_024;
+/// A data directory holds 256 Raft groups besides the inbox groups, and one of them is the cluster group.
+const PARTITIONS_PER_NODE_MAX: u32 = 255;
 const DRAIN_TIMEOUT_S_MAX: u32 = 86_400;
 /// Every new subscription is compared with each summary.
 const ROUTE_SUMMARIES_MAX: usize = 64;
@@ -137,7 +139,20 @@ impl Validator {
         }
     }
 
+    fn check_partitions_per_node(&mut self, ClusterConfig { partitions, replicas, expect_nodes, .. }: &ClusterConfig) {
+        let nodes = u64::from(*expect_nodes).max(1);
+        let partitions_max = u64::from(PARTITIONS_PER_NODE_MAX) * nodes / u64::from(*replicas).clamp(1, nodes);
+
+        if *partitions <= PARTITIONS_MAX && u64::from(*partitions) > partitions_max {
+            self.add_error(format!(
+                "cluster.partitions is {partitions}, but a node holds at most {PARTITIONS_PER_NODE_MAX} replicas; with this \
+                 cluster.replicas and cluster.expect_nodes, the limit is {partitions_max}"
+            ));
+        }
+    }
+
     fn check_cluster(&mut self, cluster: &ClusterConfig) {
+        self.check_partitions_per_node(cluster);
         self.check_route_summaries(&cluster.route_summaries);
         self.check_name("cluster.name", &cluster.name);
         self.check_range("cluster.partitions", cluster.partitions, (1, PARTITIONS_MAX));

@@ -239,6 +239,7 @@ fn numeric_ranges_and_relations_are_validated() {
         ("[cluster]\nroute_summaries = [\"$share/g/+\"]", "a summary cannot start with $"),
         ("[cluster]\nroute_summaries = [\"cmd/${clientid}\"]", "a summary needs a wildcard"),
         ("[cluster]\npartitions = 0", "cluster.partitions must be from 1 to 1024, not 0"),
+        ("[cluster]\npartitions = 256", "cluster.expect_nodes, the limit is 255"),
         ("[cluster]\npartitions = 1025", "cluster.partitions must be from 1 to 1024"),
         ("[cluster]\nreplicas = 0", "cluster.replicas must be from 1 to 7"),
         ("[cluster]\nreplicas = 9", "cluster.replicas must be from 1 to 7"),
