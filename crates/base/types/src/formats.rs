@@ -56,3 +56,5 @@ pub const IDENTITY_TAGS: u8 = 11;
 pub const KEPT_ALERTS: u8 = 11;
 /// A consumer that has missed wills or events gets each client's newest one.
 pub const REPEATED_WILLS: u8 = 11;
+/// A node that starts can borrow the routes of an inbox group that has no leader.
+pub const BORROWED_ROUTES: u8 = 11;

@@ -536,6 +536,8 @@ pub enum Kind {
     InboxPull = 74,
     /// Reads bytes of one of an inbox group's spools from a replica. Encoding: versioned postcard.
     SpoolRead = 75,
+    /// Reads the topic filters that the receiver knows of an inbox group without a leader. Encoding: versioned postcard.
+    InboxRoutesLoan = 76,
     /// Changes of device identities, sent to the leader of a partition group. Encoding: versioned postcard.
     IdentityPropose = 80,
     /// Reads device identities from a replica of the partition. Encoding: versioned postcard.
@@ -604,6 +606,7 @@ impl Kind {
             Self::InboxRoutesKnown => "KIND_INBOX_ROUTES_KNOWN",
             Self::InboxPull => "KIND_INBOX_PULL",
             Self::SpoolRead => "KIND_SPOOL_READ",
+            Self::InboxRoutesLoan => "KIND_INBOX_ROUTES_LOAN",
             Self::IdentityPropose => "KIND_IDENTITY_PROPOSE",
             Self::IdentityRead => "KIND_IDENTITY_READ",
             Self::Alarms => "KIND_ALARMS",
@@ -655,6 +658,7 @@ impl Kind {
             "KIND_INBOX_ROUTES_KNOWN" => Some(Self::InboxRoutesKnown),
             "KIND_INBOX_PULL" => Some(Self::InboxPull),
             "KIND_SPOOL_READ" => Some(Self::SpoolRead),
+            "KIND_INBOX_ROUTES_LOAN" => Some(Self::InboxRoutesLoan),
             "KIND_IDENTITY_PROPOSE" => Some(Self::IdentityPropose),
             "KIND_IDENTITY_READ" => Some(Self::IdentityRead),
             "KIND_ALARMS" => Some(Self::Alarms),

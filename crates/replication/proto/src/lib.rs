@@ -83,6 +83,7 @@ mod tests {
             (73, Kind::InboxRoutesKnown),
             (74, Kind::InboxPull),
             (75, Kind::SpoolRead),
+            (76, Kind::InboxRoutesLoan),
             (80, Kind::IdentityPropose),
             (81, Kind::IdentityRead),
             (82, Kind::Alarms),

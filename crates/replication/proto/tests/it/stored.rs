@@ -68,6 +68,7 @@ fn kinds() -> Vec<Kind> {
             | Kind::InboxRoutesKnown
             | Kind::InboxPull
             | Kind::SpoolRead
+            | Kind::InboxRoutesLoan
             | Kind::IdentityPropose
             | Kind::IdentityRead
             | Kind::Fleets

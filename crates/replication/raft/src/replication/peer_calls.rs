@@ -95,7 +95,9 @@ impl Replication {
                     let hosted = self.local_inbox_replica(call.group)?;
                     hosted.messages().spools.handle_peer_request(&call.payload).await.map_err(|e| e.to_string())
                 }
-                Kind::InboxRoutes | Kind::InboxRoutesKnown => self.inbox_routes.handle_peer_request(kind, &call).await,
+                Kind::InboxRoutes | Kind::InboxRoutesKnown | Kind::InboxRoutesLoan => {
+                    self.inbox_routes.handle_peer_request(kind, &call).await
+                }
                 Kind::ReadFeed => {
                     let partition = GroupId(call.group).as_partition().ok_or("the cluster group has no feed")?;
                     let request = decode_request::<ReadFeedRequest>(call.payload)?;

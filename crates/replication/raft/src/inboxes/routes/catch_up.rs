@@ -6,7 +6,7 @@
 
 use super::{progress::Progress, source::read_point};
 use crate::{groups::Groups, reads::read_point::ReadPoints};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use rollcall_types::{GroupId, InboxGroup, Incarnation};
 use std::{
     collections::BTreeMap,
@@ -53,6 +53,12 @@ impl CatchUp {
         self.term.borrow().stage != Stage::NotServing
     }
 
+    /// Returns the serving incarnation if it has caught up.
+    pub(super) fn caught_up(&self) -> Option<Incarnation> {
+        let term = *self.term.borrow();
+        (term.stage == Stage::Done).then_some(term.incarnation)
+    }
+
     pub(super) fn is_done(&self) -> bool {
         self.is_done.load(Ordering::Acquire)
     }
@@ -65,11 +71,12 @@ impl CatchUp {
     }
 
     /// Brings this node's subscription routes up to date at the start of each serving term. Never returns.
-    pub(super) async fn run(
+    pub(super) async fn run<'a>(
         &self,
         groups: &Groups,
         read_points: &ReadPoints,
         local_progress: &BTreeMap<InboxGroup, Progress>,
+        borrow: impl Fn(InboxGroup) -> BoxFuture<'a, ()>,
     ) {
         let mut terms = self.term.subscribe();
         loop {
@@ -80,7 +87,7 @@ impl CatchUp {
             tokio::select! {
                 biased;
                 _ = terms.changed() => {}
-                () = catch_up(groups, read_points, local_progress, started_term.incarnation), if is_catching_up => {
+                () = catch_up(groups, read_points, local_progress, started_term.incarnation, &borrow), if is_catching_up => {
                     // If the term has ended or another has begun meanwhile, this catch-up does not count for it.
                     self.update_term(|term| {
                         if term == started_term { ServingTerm { stage: Stage::Done, ..term } } else { term }
@@ -99,12 +106,13 @@ impl CatchUp {
 }
 
 /// Waits until this incarnation is registered, requests a read point from each inbox group, and waits until the routes
-/// are loaded up to it.
-pub(super) async fn catch_up(
+/// are loaded up to it. `borrow` may provide the routes of a group that gives no read point.
+pub(super) async fn catch_up<'a>(
     groups: &Groups,
     read_points: &ReadPoints,
     local_progress: &BTreeMap<InboxGroup, Progress>,
     incarnation: Incarnation,
+    borrow: &impl Fn(InboxGroup) -> BoxFuture<'a, ()>,
 ) {
     let cluster = groups.cluster().replica();
     let mut applied_position = cluster.watch();
@@ -117,8 +125,13 @@ pub(super) async fn catch_up(
     let has_inbox_groups = cluster.read().state.inbox_groups().is_some();
     if has_inbox_groups {
         let group_catch_ups = local_progress.iter().map(|(group, progress)| async move {
-            let read_index = read_point(groups, read_points, GroupId::inbox_group(*group)).await;
-            progress.wait_for_index(read_index).await
+            tokio::select! {
+                biased;
+                read_index = read_point(groups, read_points, GroupId::inbox_group(*group)) => {
+                    progress.wait_for_index(read_index).await;
+                }
+                () = borrow(*group) => {}
+            }
         });
         join_all(group_catch_ups).await;
     }

@@ -6,21 +6,34 @@ use super::{
     update::{FollowedRoutes, RouteCursor, RouteUpdate},
 };
 use crate::groups::Groups;
+use parking_lot::Mutex;
 use rollcall_contracts::InboxRouteSink;
 use rollcall_types::InboxGroup;
 
 /// Applies the group's route changes to `sink`. Never returns.
-pub(super) async fn follow(groups: &Groups, group: InboxGroup, progress: &Progress, sink: &dyn InboxRouteSink) {
-    let mut followed = FollowedRoutes::default();
+pub(super) async fn follow(
+    groups: &Groups,
+    group: InboxGroup,
+    (followed, progress): (&Mutex<FollowedRoutes>, &Progress),
+    sink: &dyn InboxRouteSink,
+) {
+    let mut cursor = RouteCursor::default();
     loop {
-        let update = next_update(groups, group, progress, &mut followed.cursor).await;
-        sink.set_inbox_routes(group, &followed.apply(update));
+        let update = next_update(groups, group, progress, &mut cursor).await;
+        let routes = {
+            let mut followed = followed.lock();
+            followed.cursor = cursor;
+            let routes = followed.apply(update);
+            cursor = followed.cursor.clone();
+            routes
+        };
+        sink.set_inbox_routes(group, &routes);
 
         // During a full reload the routing table is incomplete, so no progress is reported.
-        let is_reloading = followed.cursor.reload_after.is_some();
+        let is_reloading = cursor.reload_after.is_some();
         if !is_reloading {
-            sink.set_inbox_index(group, followed.cursor.index);
-            progress.advance(followed.cursor.index);
+            sink.set_inbox_index(group, cursor.index);
+            progress.advance(cursor.index);
         }
 
         // A local replica returns the next page immediately, so yield to other tasks.

@@ -3,7 +3,8 @@
 //!
 //! Two rules prevent a node from acknowledging a message without sending it to all those groups. A SUBACK waits until
 //! all registered nodes have applied the subscription's route change (`propagation.rs`). A node that registers later
-//! first catches up to a read point (`catch_up.rs`). With pattern routes (one route such as `devices/{id}/#` that
+//! first catches up to a read point (`catch_up.rs`), or borrows the routes of a group without a leader (`loan.rs`).
+//! With pattern routes (one route such as `devices/{id}/#` that
 //! stands for the filters of many clients), the group also records which routes all nodes know (`confirmation.rs`).
 //!
 //! A read point is a log index, confirmed by a group's leader, that covers every write acknowledged so far. A serving
@@ -12,6 +13,7 @@
 mod catch_up;
 mod confirmation;
 mod follower;
+mod loan;
 mod progress;
 mod propagation;
 mod source;
@@ -22,7 +24,8 @@ mod update_test;
 use crate::{groups::Groups, reads::read_point::ReadPoints};
 use bytes::Bytes;
 use catch_up::{CatchUp, catch_up};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, FutureExt as _, join_all};
+use parking_lot::Mutex;
 use progress::Progress;
 use propagation::PropagationCheck;
 use rollcall_contracts::{InboxRouteProgress, InboxRouteSink, PeerCall, RoutePropagation, WhenWoken};
@@ -31,6 +34,7 @@ use rollcall_types::{ClientId, GroupId, InboxGroup, Incarnation, LogIndex};
 pub(crate) use source::read_point;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
+use update::FollowedRoutes;
 
 /// The maximum time that a message waits for this node to catch up on routes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,6 +47,7 @@ pub struct InboxRoutes {
     groups: Arc<Groups>,
     read_points: Arc<ReadPoints>,
     catch_up: CatchUp,
+    followed: BTreeMap<InboxGroup, Mutex<FollowedRoutes>>,
     /// The log index per group up to which this node has applied route changes.
     local_progress: Arc<BTreeMap<InboxGroup, Progress>>,
     /// The log index per group up to which all registered nodes have applied route changes.
@@ -57,6 +62,7 @@ impl InboxRoutes {
             groups,
             read_points,
             catch_up: CatchUp::default(),
+            followed: InboxGroup::all(partitions).map(|group| (group, Mutex::default())).collect(),
             local_progress: Arc::new(progress_per_group()),
             cluster_progress: progress_per_group(),
         }
@@ -86,35 +92,48 @@ impl InboxRoutes {
             // Both maps have the same keys, so their entries pair up by group.
             let progress_pairs = self.local_progress.iter().zip(self.cluster_progress.values());
             for ((&group, local_progress), cluster_progress) in progress_pairs {
+                let followed = &self.followed[&group];
+
                 // All these futures share one tokio task. `WhenWoken` polls only the future that was woken.
                 group_tasks.push(WhenWoken::new(async move {
                     // The inbox groups exist only once the cluster has adopted the storage format that introduces them.
                     groups.until_serving_format().await;
                     let propagation_check = PropagationCheck { groups, read_points, group, local_progress };
                     tokio::join!(
-                        follower::follow(groups, group, local_progress, sink),
+                        follower::follow(groups, group, (followed, local_progress), sink),
                         propagation_check.run(cluster_progress),
                         confirmation::run(groups, group, local_progress, cluster_progress)
                     );
                 }));
             }
 
-            let catching_up = WhenWoken::new(self.catch_up.run(groups, read_points, &self.local_progress));
+            let followed = &self.followed;
+            let borrow = move |group| {
+                let borrowing = loan::borrow(groups, group).map(move |(through, filters)| {
+                    tracing::warn!(%group, "the inbox group has no leader; using the routes of another node");
+                    let routes = followed[&group].lock().borrow(through, filters);
+                    sink.set_inbox_routes(group, &routes);
+                });
+                borrowing.boxed()
+            };
+
+            let catching_up = WhenWoken::new(self.catch_up.run(groups, read_points, &self.local_progress, borrow));
             tokio::join!(join_all(group_tasks), catching_up);
         })
     }
 
-    /// Serves a peer's request for a group's route updates (`Kind::InboxRoutes`). Any other `kind` is a request to
-    /// confirm that this node has applied the group's routes up to a log index.
+    /// Serves a peer's request for a group's route updates, for a loan of its routes, or for a confirmation.
     pub(crate) async fn handle_peer_request(&self, kind: Kind, call: &PeerCall) -> Result<Bytes, String> {
         let group_entry =
             GroupId(call.group).as_inbox_group().and_then(|group| self.local_progress.get_key_value(&group));
         let (group, local_progress) =
             group_entry.ok_or_else(|| format!("group {} is not an inbox group", call.group))?;
-        if kind == Kind::InboxRoutes {
-            return source::handle_peer_request(&self.groups, *group, &call.payload).await;
+
+        match kind {
+            Kind::InboxRoutes => source::handle_peer_request(&self.groups, *group, &call.payload).await,
+            Kind::InboxRoutesLoan => loan::lend(&self.followed[group].lock(), self.catch_up.caught_up(), &call.payload),
+            _ => propagation::handle_peer_request(local_progress, self.catch_up.incarnation(), &call.payload).await,
         }
-        propagation::handle_peer_request(local_progress, self.catch_up.incarnation(), &call.payload).await
     }
 }
 
@@ -148,7 +167,9 @@ impl InboxRouteProgress for InboxRoutes {
         let local_progress = self.local_progress.clone();
         let last_incarnation = self.catch_up.incarnation();
         Some(Box::pin(async move {
-            timeout(CATCH_UP_TIMEOUT, catch_up(&groups, &read_points, &local_progress, last_incarnation)).await.is_ok()
+            let no_loan = |_| std::future::pending().boxed();
+            let caught_up = catch_up(&groups, &read_points, &local_progress, last_incarnation, &no_loan);
+            timeout(CATCH_UP_TIMEOUT, caught_up).await.is_ok()
         }))
     }
 

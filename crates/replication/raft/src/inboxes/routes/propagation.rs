@@ -11,10 +11,13 @@ use futures_util::future::join_all;
 use rollcall_proto::Kind;
 use rollcall_types::{GroupId, InboxGroup, Incarnation, LogIndex, Owner, formats};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout of one confirmation request to a node. The request is then retried.
 const CONFIRM_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A confirmation that takes longer reads the members again, because a node that has registered meanwhile may borrow the
+/// routes from one that lacks the change.
+pub(super) const MEMBERS_VALIDITY: Duration = Duration::from_secs(1);
 
 pub(super) struct PropagationCheck<'a> {
     pub(super) groups: &'a Groups,
@@ -29,26 +32,44 @@ impl PropagationCheck<'_> {
     pub(super) async fn run(&self, cluster_progress: &Progress) {
         loop {
             let index = cluster_progress.next_target().await;
-            let known_nodes = self.other_live_nodes();
 
-            let wait_for_newcomers = async {
-                // The local cluster state may lack a node that registered recently, so catch up to a read point first.
-                // A node that registers after that read point loads the routes by itself.
-                let read_index = read_point(self.groups, self.read_points, GroupId::CLUSTER).await;
-                let _ = self.groups.cluster().replica().watch().wait_for(|applied| applied.index >= read_index.0).await;
+            let began = Instant::now();
+            let mut confirmed = self.confirm(index, &[]).await;
+            let mut is_complete = began.elapsed() < MEMBERS_VALIDITY;
+            while !is_complete {
+                let newcomers = self.confirm(index, &confirmed).await;
+                is_complete = newcomers.is_empty();
+                confirmed.extend(newcomers);
+            }
 
-                let mut newcomers = self.other_live_nodes();
-                newcomers.retain(|owner| !known_nodes.contains(owner));
-                self.wait_for_all(&newcomers, index).await;
-            };
-
-            tokio::join!(
-                self.local_progress.wait_for_index(index),
-                self.wait_for_all(&known_nodes, index),
-                wait_for_newcomers
-            );
             cluster_progress.advance(index);
         }
+    }
+
+    /// Waits for this node and for all registered ones that are not in `confirmed`, and returns the latter.
+    async fn confirm(&self, index: LogIndex, confirmed: &[Owner]) -> Vec<Owner> {
+        let mut known_nodes = self.other_live_nodes();
+        known_nodes.retain(|owner| !confirmed.contains(owner));
+
+        let wait_for_newcomers = async {
+            // The local cluster state may lack a node that registered recently, so catch up to a read point first.
+            // A node that registers after that read point loads the routes by itself.
+            let read_index = read_point(self.groups, self.read_points, GroupId::CLUSTER).await;
+            let _ = self.groups.cluster().replica().watch().wait_for(|applied| applied.index >= read_index.0).await;
+
+            let mut newcomers = self.other_live_nodes();
+            newcomers.retain(|owner| !known_nodes.contains(owner) && !confirmed.contains(owner));
+            self.wait_for_all(&newcomers, index).await;
+            newcomers
+        };
+
+        let (_, (), newcomers) = tokio::join!(
+            self.local_progress.wait_for_index(index),
+            self.wait_for_all(&known_nodes, index),
+            wait_for_newcomers
+        );
+
+        [known_nodes, newcomers].concat()
     }
 
     fn other_live_nodes(&self) -> Vec<Owner> {

@@ -98,6 +98,11 @@ fn count_fitting(routes: &[Route]) -> usize {
     routes.iter().take_while(fits).count()
 }
 
+/// No member of a group without a leader can receive anything, so the members elsewhere come first.
+fn borrowed_route(filter: &str) -> Route {
+    Route { filter: filter.to_owned(), count: 1, offline: split_shared(filter).is_some() }
+}
+
 /// This node's cursor and known filters for the routes of one inbox group.
 #[derive(Default)]
 pub(super) struct FollowedRoutes {
@@ -106,6 +111,9 @@ pub(super) struct FollowedRoutes {
     filters: BTreeSet<Box<str>>,
     /// The routes to remove from the routing table when the reload ends.
     deferred_removals: BTreeSet<String>,
+    /// The filters from another node. They stay in the routing table until the cursor has reached that node's index.
+    borrowed: BTreeSet<Box<str>>,
+    borrowed_through: LogIndex,
 }
 
 impl FollowedRoutes {
@@ -126,7 +134,52 @@ impl FollowedRoutes {
         }
 
         self.defer_removals_during_reload(&mut routes);
+        self.keep_borrowed(&mut routes);
         routes
+    }
+
+    /// Returns the index that the known filters reflect, and a page of those after `after`. Returns `None` while the
+    /// filters are incomplete.
+    pub(super) fn lend(&self, after: &str) -> Option<(LogIndex, Vec<String>)> {
+        let is_borrowing = !self.borrowed.is_empty() && self.cursor.index < self.borrowed_through;
+        let filters = if is_borrowing { &self.borrowed } else { &self.filters };
+        if !is_borrowing && self.cursor.reload_after.is_some() {
+            return None;
+        }
+
+        let later = filters.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+        let mut page = Vec::from_iter(later.take(ROUTES_PER_UPDATE).map(|filter| borrowed_route(filter)));
+        page.truncate(count_fitting(&page));
+
+        Some((self.cursor.index.max(self.borrowed_through), page.into_iter().map(|route| route.filter).collect()))
+    }
+
+    /// Adds all filters that another node knows at an index, and returns the routes to set in the routing table.
+    pub(super) fn borrow(&mut self, through: LogIndex, filters: Vec<String>) -> Vec<Route> {
+        if self.has_reached(through) {
+            return Vec::new();
+        }
+
+        let unknown = filters.iter().filter(|filter| !self.filters.contains(filter.as_str()));
+        let routes = unknown.map(|filter| borrowed_route(filter)).collect();
+
+        self.borrowed.extend(filters.into_iter().map(String::into_boxed_str));
+        self.borrowed_through = self.borrowed_through.max(through);
+        routes
+    }
+
+    fn has_reached(&self, index: LogIndex) -> bool {
+        self.cursor.index >= index && self.cursor.reload_after.is_none()
+    }
+
+    /// An older change may remove a filter that was added again before it was lent.
+    fn keep_borrowed(&mut self, routes: &mut Vec<Route>) {
+        if !self.has_reached(self.borrowed_through) {
+            return routes.retain(|route| route.count > 0 || !self.borrowed.contains(route.filter.as_str()));
+        }
+
+        let ended = std::mem::take(&mut self.borrowed).into_iter().filter(|filter| !self.filters.contains(filter));
+        routes.extend(ended.map(|filter| Route { filter: filter.into(), count: 0, offline: false }));
     }
 
     /// Returns a removal (a route with a count of 0) for each known filter that lies in the page's range but is missing

@@ -146,6 +146,30 @@ fn a_reload_removes_only_routes_that_are_gone_and_misses_no_change_between_its_p
 }
 
 #[test]
+fn borrowed_routes_outlast_older_changes_and_end_with_the_newer_ones() {
+    let mut pair = Pair::new();
+    pair.subscribe(["again"]);
+    pair.unsubscribe(&["again"]);
+    pair.subscribe((0..3000).map(|number| format!("{number:04}")));
+    pair.subscribe(["again", "gone"]);
+    pair.catch_up();
+
+    let lender = std::mem::take(&mut pair.followed);
+    let mut filters: Vec<String> = Vec::new();
+    while let Some((_, page)) = lender.lend(filters.last().map_or("", String::as_str)).filter(|it| !it.1.is_empty()) {
+        filters.extend(page);
+    }
+    pair.table = pair.followed.borrow(LogIndex(pair.index), filters).into_iter().map(|route| route.filter).collect();
+    assert_eq!(pair.table.len(), 3002);
+
+    pair.unsubscribe(&["gone"]);
+    while pair.step() {
+        assert!(pair.table.contains("again"));
+    }
+    pair.catch_up();
+}
+
+#[test]
 fn a_reload_keeps_a_withdrawn_pattern_until_its_filters_are_loaded() {
     let mut pair = Pair::with_fleet();
     pair.set_pattern_routes(true);
