@@ -88,6 +88,10 @@ impl RemoteRoutes {
             }
         }
 
+        if me == self.me && me > Incarnation(0) {
+            self.assume_no_routes_of_newcomers(members);
+        }
+
         self.members.clone_from(members);
         self.partial_snapshots.retain(|node, _| members.contains_key(node));
         self.received_in_incarnation.retain(|node, _| members.contains_key(node));
@@ -97,6 +101,19 @@ impl RemoteRoutes {
         for (node, received_in) in &self.received_in_incarnation {
             if *received_in < self.me {
                 self.routes.invalidate(*node);
+            }
+        }
+    }
+
+    /// A peer that registers after this node grants no subscription before this node has acknowledged its route. Until
+    /// then it needs no message, and would delay all publishers if its link is bad.
+    fn assume_no_routes_of_newcomers(&mut self, members: &BTreeMap<NodeId, MemberLiveness>) {
+        for (node, &MemberLiveness { last_incarnation: incarnation, alive }) in members {
+            let is_new = self.members.get(node).is_some_and(|before| before.last_incarnation < incarnation);
+            let empty = RouteSnapshot { incarnation, sequence: 0, routes: Vec::new() };
+
+            if alive && is_new && self.routes.install(*node, &empty) == UpdateOutcome::InSync {
+                self.received_in_incarnation.insert(*node, self.me);
             }
         }
     }
@@ -386,6 +403,7 @@ impl RemoteRoutes {
         if !is_acceptable {
             // Drop the incomplete snapshot. A peer whose routes are unknown receives every message.
             self.partial_snapshots.remove(&from);
+            self.routes.invalidate(from);
             return ItemOutcome::Accepted;
         }
 

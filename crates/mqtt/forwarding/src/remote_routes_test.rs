@@ -58,6 +58,19 @@ fn peers_get_matching_messages_or_all_if_their_routes_are_unknown() {
 }
 
 #[test]
+fn a_peer_that_registers_again_gets_nothing_before_it_has_announced_a_route() {
+    let mut remote = with(1, 1);
+    set(&mut remote, 1, 2, true);
+    assert!(!wants(&remote, "x"));
+
+    let unannounced = RoutesDigest { incarnation: 2, sequence: 0, digest: 7 };
+    assert_eq!(remote.check_digest(PEER, unannounced), ItemOutcome::Restart);
+
+    set(&mut remote, 2, 3, true);
+    assert!(wants(&remote, "x"), "it may have registered before this node");
+}
+
+#[test]
 fn a_gap_or_digest_mismatch_requests_a_full_route_sync() {
     let mut remote = with(1, 1);
     assert_eq!(remote.apply_snapshot_part(PEER, all(1, 1, &[])), ItemOutcome::Accepted);
