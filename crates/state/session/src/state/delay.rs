@@ -5,6 +5,8 @@ use rollcall_types::BootTime;
 
 /// A delay is reported for this long after it ended, so that a client with rare messages is found too.
 const PEAK_RETENTION_MS: u64 = 60_000;
+/// A client that has needed this long for each message of a backlog is slow, and not collecting a batch.
+const SLOW_MESSAGE_MS: u32 = 500;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DelayProbe {
@@ -71,6 +73,11 @@ impl DelayProbe {
         let elapsed_ms = self.updated_at.saturating_sub(self.started_at) + u64::from(self.previous_ms);
         let consumed = u64::from(self.consumed) + u64::from(self.previous_consumed);
         messages.saturating_mul(elapsed_ms) / consumed.max(1)
+    }
+
+    /// Returns true if the client has consumed nothing of its backlog, and was not slow with the previous one.
+    pub(crate) fn is_silent_but_fast(&self) -> bool {
+        self.consumed == 0 && self.previous_ms / self.previous_consumed.max(1) < SLOW_MESSAGE_MS
     }
 
     fn recent_peak_ms(&self, now: BootTime) -> u64 {

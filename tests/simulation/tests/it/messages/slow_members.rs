@@ -91,6 +91,32 @@ fn a_slow_member_does_not_fill_a_large_window() {
 }
 
 #[test]
+fn workers_that_acknowledge_in_batches_all_fill_theirs() {
+    const BATCH: usize = 60;
+
+    passes(Setup { nodes: 3, ..Setup::default() }, |c| {
+        let workers = workers(c, [1, 2, 3], Connect::clean, u16::MAX);
+        workers.iter().for_each(|worker| worker.limit_acknowledgements(0));
+        let publisher = c.connect(1, Connect::clean("gateway"));
+
+        let mut batches = [0; 3];
+        for number in 0..12 * BATCH {
+            publisher.publish("jobs", &number.to_string(), AtLeastOnce);
+            c.run(12);
+
+            for (worker, done) in workers.iter().zip(&mut batches) {
+                if worker.payloads().len() >= (*done + 1) * BATCH {
+                    worker.limit_acknowledgements(BATCH);
+                    *done += 1;
+                }
+            }
+        }
+
+        ensure(batches.iter().all(|done| *done >= 2), format!("the workers finished {batches:?} batches"))
+    });
+}
+
+#[test]
 fn the_hash_of_a_client_keeps_its_slow_member() {
     passes(setup(Strategy::HashOfClient), |c| {
         let workers = workers(c, [3, 4, 4], Connect::clean, WINDOW);

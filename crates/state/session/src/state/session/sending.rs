@@ -10,6 +10,8 @@ use rollcall_types::{BootTime, QoS};
 /// Most MQTT 5 clients accept far more messages than they can process soon. Beyond the initial window of MQTT 3, a
 /// window therefore counts as full when it holds this much work.
 const LARGE_WINDOW_WORK_MS: u64 = 500;
+/// A worker may collect this many messages before it acknowledges them.
+const BATCH_MESSAGES_MAX: u64 = 1000;
 
 impl Session {
     /// Returns the next packet that may be sent: first responses and resends from an earlier connection, then queued
@@ -169,7 +171,13 @@ impl Session {
 
         let backlog = (in_flight + self.queue.len()) as u64 + unread;
         let wait_ms = link.delay.time_for_ms(backlog).max(self.unacknowledged_ms(link.delay.updated_at()));
-        if has_capacity && wait_ms < LARGE_WINDOW_WORK_MS { 0 } else { wait_ms.max(1) }
+        if has_capacity && wait_ms < LARGE_WINDOW_WORK_MS {
+            return 0;
+        }
+
+        // If its silence counted, the worker whose batch fills most slowly would never get the rest of it.
+        let may_be_collecting = has_capacity && backlog < BATCH_MESSAGES_MAX && link.delay.is_silent_but_fast();
+        if may_be_collecting { LARGE_WINDOW_WORK_MS } else { wait_ms.max(1) }
     }
 
     /// Discards a PUBLISH from [`Session::next_outgoing`] that exceeds the client's Maximum Packet Size, as if the
