@@ -143,6 +143,33 @@ fn a_dead_member_keeps_its_record_until_it_is_retired_and_generated_ids_do_not()
 }
 
 #[test]
+fn a_device_with_an_identity_keeps_its_record_outside_fleets() {
+    let mut log = Log::empty();
+    log.maintain(MaintenanceStep::KeepOwedWills);
+
+    let identity = Identity {
+        enabled: true,
+        username: None,
+        primary_key: DeviceKey::from([1_u8; 32]),
+        secondary_key: DeviceKey::from([2_u8; 32]),
+        properties: Box::default(),
+        created_at_ms: 0,
+        updated_at_ms: 0,
+    };
+    let command = IdentityCommand { bytes_max: 1 << 20, changes: vec![(id("a"), IdentityChange::Restore(identity))] };
+    log.apply(|entry| entry.identities = Some(command));
+
+    for client in ["a", "b"] {
+        log.connect(1, client);
+    }
+    log.maintain(FENCE);
+    log.wait(60_000);
+    log.maintain(FORGET);
+
+    assert_eq!(["a", "b"].map(|client| log.state.presence.record(client).is_some()), [true, false]);
+}
+
+#[test]
 fn counts_follow_identities_and_the_disconnects_that_they_cause() {
     let mut log = Log::with_fleet();
     let change = |log: &mut Log, change: IdentityChange| {

@@ -94,10 +94,14 @@ impl Partition {
         PartitionDirectory { presence: &self.presence, identities: &self.identities, now }
     }
 
-    /// Applies the command without deleting the records of members, and updates the fleets.
+    /// Applies the command without deleting the records of members and of devices with an identity, and updates the
+    /// fleets.
     pub(super) fn apply_presence(&mut self, index: LogIndex, command: PartitionCommand) -> Vec<Vec<Outcome>> {
+        // Both came with format 11. The replicas of an older release forget these devices.
+        let keeps_identified = self.presence.owed_wills().is_active();
+        let is_identified = |client_id: &ClientId| keeps_identified && self.identities.get(client_id).is_some();
         if !self.fleets.is_active() {
-            return self.presence.apply(index, command);
+            return self.presence.apply_keeping(index, command, &mut |client_id, _| is_identified(client_id));
         }
 
         let mut changed = Vec::new();
@@ -109,7 +113,8 @@ impl Partition {
 
         let mut keeps = |client_id: &ClientId, record: &Record| {
             let properties = self.identities.get(client_id).map(|identity| &*identity.properties);
-            let is_kept = is_device(client_id) && self.fleets.keeps(client_id, record.username(), properties);
+            let is_member = is_device(client_id) && self.fleets.keeps(client_id, record.username(), properties);
+            let is_kept = is_member || is_identified(client_id);
             changed.extend((!is_kept).then(|| client_id.clone()));
             is_kept
         };
