@@ -11,6 +11,8 @@ use tokio::time::Instant;
 const RAISE_DELAY: Duration = Duration::from_secs(3);
 /// A node that has just started waits this long for the others, before it raises the alarms about a lost majority.
 const STARTUP_GRACE: Duration = Duration::from_secs(30);
+/// Once a node serves, all its checks have raised their alarms within this time.
+const DETECTION_TIME: Duration = Duration::from_secs(15);
 /// The maximum number of events that wait for a lease. Beyond it the oldest one is dropped.
 const WAITING_EVENTS_MAX: usize = 256;
 /// The maximum number of messages that one alarm joins, such as one per Raft group.
@@ -45,8 +47,10 @@ pub(super) struct AlarmBoard {
     /// When each recent incident was last recorded.
     incidents: BTreeMap<Key, Instant>,
     waiting: VecDeque<(Instant, AlarmEvent)>,
-    /// False until the first lease. Until then the node is expected to be unready.
-    has_served: bool,
+    /// The alarms that the previous process has raised and not cleared.
+    inherited: BTreeMap<(String, String), ActiveAlarm>,
+    /// The time of the first lease. Until then the node is expected to be unready.
+    serves_since: Option<Instant>,
     was_leader: bool,
 }
 
@@ -57,7 +61,8 @@ impl AlarmBoard {
             active: BTreeMap::new(),
             incidents: BTreeMap::new(),
             waiting: VecDeque::new(),
-            has_served: false,
+            inherited: BTreeMap::new(),
+            serves_since: None,
             was_leader: false,
         }
     }
@@ -76,12 +81,13 @@ impl AlarmBoard {
             let mut entry = before.remove(&key).unwrap_or_else(|| self.new_entry(&key, now, unix_ms));
             entry.alarm.message = join(messages);
 
-            if !self.has_served && is_expected_at_start(key.0, now - entry.first_seen) {
+            if self.serves_since.is_none() && is_expected_at_start(key.0, now - entry.first_seen) {
                 entry.delayed_since = now;
             }
 
             if !entry.is_raised && now >= entry.delayed_since + RAISE_DELAY {
                 entry.is_raised = true;
+                self.inherited.remove(&(entry.alarm.name.clone(), entry.alarm.subject.clone()));
                 self.record(AlarmEvent { is_raised: true, alarm: entry.alarm.clone(), at_ms: unix_ms }, now);
             }
 
@@ -91,6 +97,17 @@ impl AlarmBoard {
         for entry in before.into_values().filter(|entry| entry.is_raised) {
             self.record(AlarmEvent { is_raised: false, alarm: entry.alarm, at_ms: unix_ms }, now);
         }
+
+        if self.serves_since.is_some_and(|since| now >= since + DETECTION_TIME) {
+            for alarm in std::mem::take(&mut self.inherited).into_values() {
+                self.record(AlarmEvent { is_raised: false, alarm, at_ms: unix_ms }, now);
+            }
+        }
+    }
+
+    /// Clears this alarm of the previous process later, unless this one raises it too.
+    pub(super) fn inherit(&mut self, alarm: ActiveAlarm) {
+        self.inherited.insert((alarm.name.clone(), alarm.subject.clone()), alarm);
     }
 
     /// Announces an incident, however short it was, and returns its record for the history.
@@ -135,7 +152,7 @@ impl AlarmBoard {
 
     /// Returns the events to publish now. A new leader repeats what the previous one may not have published.
     pub(super) fn take_events(&mut self, announcer: Announcer, now: Instant) -> Vec<AlarmEvent> {
-        self.has_served |= announcer.has_lease;
+        self.serves_since = self.serves_since.or(announcer.has_lease.then_some(now));
         let is_about_cluster = |event: &AlarmEvent| event.alarm.node.is_none();
         if !announcer.is_leader {
             self.was_leader = false;
@@ -273,5 +290,25 @@ mod tests {
         let outage = &[AlarmKind::GroupUnavailable][..];
         assert_eq!(events(&[(20, NO_LEASE, outage), (1, LEADER, &[])]), ["", ""]);
         assert_eq!(events(&[(40, NO_LEASE, outage), (1, LEADER, &[])]), ["", "+group_unavailable -group_unavailable"]);
+    }
+
+    #[test]
+    fn an_alarm_of_the_previous_process_is_cleared_unless_it_still_holds() {
+        let alarm = |subject| Alarm::about(AlarmKind::LinkRelayed, subject, "relayed".to_owned());
+        let start = Instant::now();
+        let mut previous = AlarmBoard::new("n1".to_owned());
+        previous.update(vec![alarm("ended"), alarm("lasts")], start, 0);
+
+        let mut board = AlarmBoard::new("n1".to_owned());
+        previous.active().into_iter().for_each(|alarm| board.inherit(alarm));
+
+        let mut events = Vec::new();
+        for now in (0..20).map(|seconds| start + Duration::from_secs(seconds)) {
+            board.update(vec![alarm("lasts")], now, 0);
+            events.extend(board.take_events(Announcer { has_lease: true, is_leader: false }, now));
+        }
+
+        let events = Vec::from_iter(events.iter().map(|event| (event.alarm.subject.as_str(), event.is_raised)));
+        assert_eq!(events, [("lasts", true), ("ended", false)]);
     }
 }

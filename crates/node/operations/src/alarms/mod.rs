@@ -36,8 +36,8 @@ use losses::LossWatch;
 use parking_lot::Mutex;
 use rollcall_config::Config;
 use rollcall_contracts::{
-    ActiveAlarm, Alarm, AlarmKind, AlarmRecord, Alarms, ClusterAlarms, DeviceIdentities as _, LeaseGate as _,
-    wall_clock, wall_clock_before,
+    ActiveAlarm, Alarm, AlarmEvent, AlarmKind, AlarmRecord, Alarms, ClusterAlarms, DeviceIdentities as _,
+    LeaseGate as _, wall_clock, wall_clock_before,
 };
 use rollcall_integration::{Integration, IntegrationAlarms};
 use rollcall_mesh::Mesh;
@@ -47,7 +47,11 @@ use rollcall_reload::Reloader;
 use rollcall_serving::{Incident, Member};
 use rollcall_storage::RunningFile;
 use rollcall_types::NodeId;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use symptoms::SymptomWatch;
 use tokio::time::{Instant, sleep, timeout};
 use tolerance::ToleranceWatch;
@@ -176,6 +180,7 @@ impl AlarmMonitor {
             self.watch_files(),
             self.crashes.track_clients(|| self.member.broker.sessions.online_count()),
             self.watch_integration(),
+            self.clear_for_absent_nodes(),
             self.watch_queues()
         );
     }
@@ -303,6 +308,36 @@ impl AlarmMonitor {
         }
     }
 
+    /// A node that is down or was removed cannot clear its alarms, so the leader does. If the cause of one lasts, the
+    /// node that has taken over the work raises it.
+    async fn clear_for_absent_nodes(&self) {
+        let groups = self.member.replication.groups();
+        let mut checked = None;
+        loop {
+            sleep(SLOW_CHECK_INTERVAL).await;
+
+            let down = groups.down_members();
+            let members = groups.topology().names.clone().into_iter();
+            let present = BTreeSet::from_iter(members.filter(|(node, _)| !down.contains(node)).map(|(_, name)| name.0));
+
+            // A later leader repeats the clears, because the history does not record them.
+            let is_leader = groups.cluster().handle().is_leader() && groups.has_cluster_quorum();
+            let before = std::mem::replace(&mut checked, is_leader.then(|| present.clone()));
+            if !is_leader || checked == before {
+                continue;
+            }
+
+            let has_left =
+                |node: &String| !present.contains(node) && before.as_ref().is_none_or(|all| all.contains(node));
+            for (_, AlarmRecord { alarm, until, .. }) in self.stored() {
+                if until.is_none() && alarm.node.as_ref().is_some_and(has_left) {
+                    let event = AlarmEvent { is_raised: false, alarm, at_ms: wall_clock().unix_ms() };
+                    self.member.broker.session_events.publish_alarm_event(&event);
+                }
+            }
+        }
+    }
+
     fn detect(&self) -> Vec<Alarm> {
         let mut alarms = self.readiness.alarms();
         alarms.extend(self.down_members());
@@ -328,18 +363,17 @@ impl AlarmMonitor {
         backup::age::alarm(age_s, self.backup_age_max_s)
     }
 
-    /// A member that is drained, leaving or still joining, or waits for a restore, has no lease on purpose.
     fn down_members(&self) -> Vec<Alarm> {
-        let state = &self.member.replication.groups().cluster().replica().read().state;
-        let is_down = |(node, member): &(&NodeId, &rollcall_cluster::Member)| {
-            let has_served = member.incarnation.0 > 0;
-            has_served && member.live_incarnation().is_none() && !member.leaving && !state.is_draining(**node)
-        };
-        let down = state.members().iter().filter(is_down).filter(|_| !state.is_restoring());
+        let groups = self.member.replication.groups();
+        let names = groups.down_members().into_iter().filter_map(|node| groups.name_of(node));
 
-        down.map(|(_, member)| &member.name.0)
+        names
             .map(|name| {
-                Alarm::about(AlarmKind::NodeDown, name, format!("node {name} has no lease and serves no clients"))
+                Alarm::about(
+                    AlarmKind::NodeDown,
+                    &name.0,
+                    format!("node {} has no lease and serves no clients", name.0),
+                )
             })
             .collect()
     }
@@ -377,6 +411,7 @@ impl AlarmMonitor {
         let me = self.archive.writer();
         for (writer, record) in self.stored() {
             if writer == me && record.until.is_none() {
+                self.board.lock().inherit(record.alarm.clone());
                 self.store(&history::interrupted(record, last_seen_ms));
             }
         }

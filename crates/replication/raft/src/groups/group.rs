@@ -245,6 +245,11 @@ impl GroupHandle {
         self.contact.is_recent() && self.last_leader().is_some()
     }
 
+    /// Returns true if this replica leads, and a majority still acknowledges it.
+    pub(crate) fn leads_majority(&self) -> bool {
+        self.is_leader() && self.has_leader()
+    }
+
     /// Returns true if the group has no leader because too many of its voters are down, while the cluster group works.
     #[must_use]
     pub fn lacks_majority(&self) -> bool {

@@ -15,7 +15,6 @@ use crate::{
     },
     metrics::{APPLIED_INDEX, MEMBERS, Metrics, RAFT_LEADER},
 };
-use rollcall_cluster::ClusterState;
 use rollcall_contracts::mutants::Mutant;
 use rollcall_presence::{MaintenanceStep, PartitionState};
 use rollcall_storage::next_tick;
@@ -56,8 +55,8 @@ pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationT
         changes.borrow_and_update();
         groups.refresh_restore_flag();
         groups.refresh_scale_out();
-        gauges.set(group.handle.is_leader(), group.replica.position().index);
-        count_members(&group.replica.read().state);
+        gauges.set(group.handle.leads_majority(), group.replica.position().index);
+        count_members(&groups);
 
         promises.check(&group.replica.read(), &group.handle.violations);
         group.handle.check_commit_progress();
@@ -71,18 +70,16 @@ pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationT
 }
 
 /// Updates the member gauges. Every node reports them, so a member that can no longer be scraped still appears as down.
-/// A drained member is down on purpose and is not counted as down.
-fn count_members(state: &ClusterState) {
-    let alive = state.alive_incarnations().count();
-    let down = state
-        .members()
-        .iter()
-        .filter(|(node, member)| member.live_incarnation().is_none() && !state.is_draining(**node));
+/// Without a quorum, the replica still has the last leases, so the counts are unknown.
+fn count_members(groups: &Groups) {
+    let is_known = groups.has_cluster_quorum();
+    let down = groups.down_members().len();
+    let alive = groups.cluster().replica.read().state.alive_incarnations().count();
 
-    #[allow(clippy::cast_precision_loss)] // at most 255
-    [("alive", alive), ("down", down.count())]
-        .into_iter()
-        .for_each(|(state, count)| metrics::gauge!(MEMBERS, "state" => state).set(count as f64));
+    for (state, count) in [("alive", alive), ("down", down)] {
+        #[allow(clippy::cast_precision_loss)] // at most 255
+        metrics::gauge!(MEMBERS, "state" => state).set(if is_known { count as f64 } else { f64::NAN });
+    }
 }
 
 /// Runs the maintenance of one partition until stopped.
@@ -101,7 +98,7 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<HostedPartition>, metri
         };
 
         let leads = group.handle.is_leader();
-        gauges.set(leads, group.replica.position().index);
+        gauges.set(group.handle.leads_majority(), group.replica.position().index);
         promises.check(&group.replica.read(), &group.handle.violations);
         group.handle.check_commit_progress();
 

@@ -331,6 +331,21 @@ impl Groups {
         self.topology.load().names.get(&node).cloned()
     }
 
+    /// Returns the members that should run and do not. One that is leaving or still joining has no lease on purpose. So
+    /// has a drained one, but it still counts towards the quorum, and must therefore be reachable.
+    #[must_use]
+    pub fn down_members(&self) -> Vec<NodeId> {
+        let state = &self.cluster.replica.read().state;
+        let is_drained_and_up =
+            |node: NodeId| state.is_draining(node) && (node == self.me || self.mesh().is_reachable(node));
+
+        let down = state.members().iter().filter(|(node, member)| {
+            let has_served = member.incarnation.0 > 0;
+            has_served && member.live_incarnation().is_none() && !member.leaving && !is_drained_and_up(**node)
+        });
+        down.filter(|_| !state.is_restoring()).map(|(node, _)| *node).collect()
+    }
+
     /// Describes the problem if this node has no connection to a majority of the cluster group's voters.
     #[must_use]
     pub fn missing_quorum(&self) -> Option<String> {

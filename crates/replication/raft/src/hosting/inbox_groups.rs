@@ -70,7 +70,7 @@ pub(crate) async fn monitor(groups: Arc<Groups>) {
         for (group, hosted) in hosted.iter() {
             let (gauges, applied) = gauges.entry(*group).or_insert_with(|| (GroupGauges::new(hosted.handle().id), 0));
             *applied = hosted.replica().position().index;
-            gauges.set(hosted.handle().is_leader(), *applied);
+            gauges.set(hosted.handle().leads_majority(), *applied);
             hosted.handle().check_commit_progress();
         }
 
