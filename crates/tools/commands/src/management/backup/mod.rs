@@ -1,6 +1,7 @@
 //! `rollcall backup` and `rollcall restore`. A backup is verified during the download, and again before it is uploaded.
 
 mod directory;
+mod download;
 mod from_data;
 mod scheduled;
 mod starting;
@@ -13,6 +14,7 @@ use super::{
     received::Received,
 };
 use crate::partial_file::PartialFile;
+use download::Download;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rollcall_api_model::Restored;
 use rollcall_backup::{BackupHeader, BackupPart, BackupReader};
@@ -26,8 +28,8 @@ use std::{
 };
 use ureq::SendBody;
 
-/// How long a download waits without receiving data. The node sends nothing while it encodes or fetches a state,
-/// whose size is unknown until then. A node that makes no progress aborts the download itself.
+/// How long a download waits for data from a node that responds to other requests. A node that makes no progress
+/// aborts the download itself.
 const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// How long the restore of a small file waits for the response. It is long enough for an election, the loss of a node,
 /// and the wait for all nodes to stop serving.
@@ -61,16 +63,16 @@ fn explain_aborted_download(failure: Failure) -> Failure {
 
 fn download(arguments: &BackupArguments) -> Result<(), Failure> {
     let api = Api::streaming(&arguments.api, DOWNLOAD_IDLE_TIMEOUT)?;
+    let probe = Api::new(&arguments.api)?;
     if let Some(directory) = &arguments.directory {
-        return scheduled::run(&api, directory, arguments);
+        return scheduled::run(&probe, || Download::start(&api, &probe), directory, arguments);
     }
 
     let failed =
         |failure: Failure| Failure::from_messages([failure.messages(), &["no backup was made".to_owned()]].concat());
-    let source =
-        |api: &Api| Ok::<_, Failure>(api.stream("backup").map_err(failed)?.into_with_config().limit(u64::MAX).reader());
+    let source = || Download::start(&api, &probe).map_err(failed);
     if arguments.output == Path::new(STDOUT) {
-        let checked = copy_and_verify(&mut source(&api)?, &mut io::stdout().lock())?;
+        let checked = copy_and_verify(&mut source()?, &mut io::stdout().lock())?;
         // The summary goes to standard error, because standard output carries the backup.
         match arguments.api.json {
             true => output::print_stderr(checked.to_json(None)),
@@ -81,7 +83,7 @@ fn download(arguments: &BackupArguments) -> Result<(), Failure> {
 
     let path = &arguments.output;
     let checked =
-        create_output(path, arguments.force)?.write_and_commit(|file| copy_and_verify(&mut source(&api)?, file))?;
+        create_output(path, arguments.force)?.write_and_commit(|file| copy_and_verify(&mut source()?, file))?;
     let sentence = format!("{}: {}", path.display(), checked.summary());
     output::print_result(arguments.api.json, &checked.to_json(Some(path)), sentence)
 }

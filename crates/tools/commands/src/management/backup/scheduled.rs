@@ -1,6 +1,7 @@
 //! `rollcall backup --directory`: stores a backup, applies the retention, and confirms it to the cluster.
 
 use super::directory::BackupDirectory;
+use super::download::Download;
 use crate::management::{Api, Method, arguments::BackupArguments};
 use rollcall_terminal::{failure::Failure, output};
 use std::{path::Path, thread, time::Duration};
@@ -10,12 +11,14 @@ const KEEP_DEFAULT: u16 = 7;
 const RETRIES_MAX: usize = 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-pub(super) fn run(api: &Api, path: &Path, arguments: &BackupArguments) -> Result<(), Failure> {
+pub(super) fn run(
+    api: &Api,
+    start: impl Fn() -> Result<Download, Failure>,
+    path: &Path,
+    arguments: &BackupArguments,
+) -> Result<(), Failure> {
     let directory = BackupDirectory::lock(path)?;
-    let (file, backup) = directory.store(|| {
-        let body = retry(&["409", "503"], || api.stream("backup"))?;
-        Ok(body.into_with_config().limit(u64::MAX).reader())
-    })?;
+    let (file, backup) = directory.store(|| retry(&["409", "503"], &start))?;
     let pruned = directory.prune(&file, usize::from(arguments.keep.unwrap_or(KEEP_DEFAULT)));
     let confirm = || api.send(Method::Post, &format!("backup/{}/confirm", backup.header.id), &[], "");
 
