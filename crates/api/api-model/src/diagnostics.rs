@@ -10,6 +10,9 @@ use utoipa::ToSchema;
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ClientDetails {
     pub client_id: String,
+    /// True if the client id has a device identity.
+    #[serde(default)]
+    pub registered: bool,
     pub presence: Option<ClientPresence>,
     pub connection: Option<OpenConnection>,
     pub session: Option<Session>,

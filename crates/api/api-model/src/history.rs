@@ -25,6 +25,9 @@ pub struct Messages {
     pub messages: Vec<Record>,
     /// The cursor of the next page; null on the last one. A page may be short or empty and still have one.
     pub next: Option<String>,
+    /// Where the records begin, if that is after the requested start. Null on later pages.
+    #[serde(default)]
+    pub records_begin_at: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -33,6 +36,9 @@ pub struct Connections {
     #[schema(value_type = Vec<PresenceEventData>)]
     pub events: Vec<Value>,
     pub next: Option<String>,
+    /// Where the records begin, if that is after the requested start. Null on later pages.
+    #[serde(default)]
+    pub records_begin_at: Option<u64>,
     /// How much of the requested time the history covers. This field and the next two are null on later pages, and if
     /// the history covers none of that time or is too long to search in one request.
     pub covered_ms: Option<u64>,
@@ -54,12 +60,15 @@ pub struct Trace {
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Recipient {
     pub client_id: String,
-    /// The furthest step: `acknowledged`, `refused`, `sent`, `queued` or `dropped`. It is `not_sent` if the client was
-    /// named in the request and has no step.
+    /// The furthest step: `acknowledged`, `refused`, `sent`, `queued` or `dropped`. A client that the request names and
+    /// that has no step gets `not_sent`, or `unknown` if a node is in `unanswered` or `incomplete`.
     pub result: String,
-    /// For `dropped`: `queue_full`, `client_offline`, `over_quota` or `too_large`. For `not_sent`, what the client's
-    /// current session suggests.
+    /// For `dropped`: `queue_full`, `client_offline`, `over_quota` or `too_large`. For `not_sent` and `unknown`, what
+    /// the client's current session suggests.
     pub reason: Option<String>,
+    /// True if the reason is a guess from the current session, and not a recorded step.
+    #[serde(default)]
+    pub reason_is_inferred: bool,
     pub steps: Vec<TraceStep>,
 }
 

@@ -30,6 +30,7 @@ pub(crate) fn recipient((client_id, mut steps): (ClientId, Vec<(String, TraceSte
         client_id: client_id.to_string(),
         result: result.to_owned(),
         reason: reason.map(str::to_owned),
+        reason_is_inferred: false,
         steps: steps.into_iter().map(shown).collect(),
     }
 }

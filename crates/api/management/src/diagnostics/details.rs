@@ -70,11 +70,13 @@ pub(crate) async fn gather(call: &Call<'_>, id: ClientId) -> Result<ClientDetail
             part("queue", deps.diagnostics.queued_messages(&id, queue::LIMIT_DEFAULT).map(session_part)),
             part("refusals", deps.refusals.refusals(&denials).never_error()),
             part("connections", deps.diagnostics.client_activity(&id).never_error()),
+            part("identity", deps.identities.get(&id)),
             part("alarms", deps.alarms.list().never_error()),
         )
     };
 
-    let (presence, session, subscriptions, will, queue, refusals, activity, alarms) = call.in_runtime(parts).await;
+    let (presence, session, subscriptions, will, queue, refusals, activity, identity, alarms) =
+        call.in_runtime(parts).await;
 
     let mut unavailable = Vec::new();
     let presence = available(presence, &mut unavailable).filter(|presence| presence.client.is_some());
@@ -84,6 +86,7 @@ pub(crate) async fn gather(call: &Call<'_>, id: ClientId) -> Result<ClientDetail
     let queue = available(queue, &mut unavailable).flatten();
     let refusals = available(refusals, &mut unavailable).unwrap_or_default();
     let activity = available(activity, &mut unavailable).unwrap_or_default();
+    let registered = available(identity, &mut unavailable).flatten().is_some();
     let names = NodeNames::new(call);
     unavailable.extend(names.missing(refusals.unresponsive_nodes.iter().chain(&activity.unresponsive_nodes)));
 
@@ -109,6 +112,7 @@ pub(crate) async fn gather(call: &Call<'_>, id: ClientId) -> Result<ClientDetail
     let payloads = call.payloads();
     let mut details = ClientDetails {
         client_id: id.as_str().to_owned(),
+        registered,
         presence: presence.as_ref().map(|presence| presence_response(&id, presence)),
         connection,
         session: session.map(session_response),

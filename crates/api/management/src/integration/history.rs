@@ -93,9 +93,16 @@ pub(crate) async fn messages(call: &Call<'_>, request: &Request) -> Result<Respo
             && condition.as_ref().is_none_or(|condition| passes(condition, record))
     };
 
-    let page = run(call, call.deps.integration.messages(query(&parameters, filter)?)).await?;
+    let query = query(&parameters, filter)?;
+    let mut records_begin_at = None;
+    if query.cursor.is_none() {
+        let begin_ms = run(call, call.deps.integration.messages_begin_ms()).await?;
+        records_begin_at = (query.from_ms < begin_ms).then_some(begin_ms);
+    }
+
+    let page = run(call, call.deps.integration.messages(query)).await?;
     let messages = page.items.into_iter().map(|record| record_response(&payloads, record)).collect();
-    Ok(json(StatusCode::OK, &api::Messages { messages, next: page.next }))
+    Ok(json(StatusCode::OK, &api::Messages { messages, next: page.next, records_begin_at }))
 }
 
 /// Returns one message from the history.
@@ -155,6 +162,13 @@ pub(crate) async fn connections(call: &Call<'_>, client_id: &str) -> Result<Resp
     let online_share = history.covered_and_online_ms.map(|(covered, online)| online as f64 / covered as f64);
     Ok(json(
         StatusCode::OK,
-        &api::Connections { events, next: history.events.next, covered_ms, online_ms, online_share },
+        &api::Connections {
+            events,
+            next: history.events.next,
+            records_begin_at: history.begin_ms,
+            covered_ms,
+            online_ms,
+            online_share,
+        },
     ))
 }

@@ -53,10 +53,13 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
     if let Some(client_id) = only.filter(|_| recipients.is_empty()) {
         let future = pin!(explain(&*call.deps.clients, &record, &client_id, call.worker.queue_qos_0));
         let reason = Some(InRuntime { runtime: &call.deps.runtime, future }.await?);
+        let has_all_steps = silent.is_empty() && incomplete.is_empty();
+
         recipients.push(api::Recipient {
             client_id: client_id.to_string(),
-            result: "not_sent".to_owned(),
+            result: if has_all_steps { "not_sent" } else { "unknown" }.to_owned(),
             reason: reason.map(str::to_owned),
+            reason_is_inferred: true,
             steps: Vec::new(),
         });
     }

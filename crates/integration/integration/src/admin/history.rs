@@ -11,7 +11,11 @@ use rollcall_inbox::{CoverageChange, CoverageGap, InboxQueryResponse, Query, Spo
 use rollcall_raft::SpoolRead;
 use rollcall_resources::integration::{ConnectionHistory, HistoryQuery, IntegrationError, Page, decode_record};
 use rollcall_types::{ClientId, InboxGroup, Record};
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{
+    ops::{Range, RangeInclusive},
+    sync::Arc,
+    time::Duration,
+};
 
 /// The maximum number of one client's events from which its time online is computed.
 const EVENTS_MAX: usize = 20_000;
@@ -61,6 +65,26 @@ pub(super) async fn messages(node: &Integration, query: HistoryQuery) -> Result<
     scan::page(node, reads, select, cursor.as_deref(), limit).await
 }
 
+pub(super) async fn messages_begin_ms(node: &Integration) -> Result<u64, IntegrationError> {
+    let expired_before_ms = wall_clock_before(Duration::from_millis(age_ms_max(node)?)).unix_ms();
+
+    let groups = node.replication.groups().inbox_groups();
+    let located = groups.map(|group| locate(node, group, SpoolId::MessageHistory, &(0..=u64::MAX)));
+    let stored = Vec::from_iter(try_join_all(located).await?.into_iter().map(|(read, at)| (read.offsets, at)));
+
+    let share = node.broker.exporter.history_limit().unwrap_or(u64::MAX) / stored.len().max(1) as u64;
+    Ok(complete_since_ms(&stored, share).unwrap_or(wall_clock().unix_ms()).max(expired_before_ms))
+}
+
+/// Takes the offsets and the earliest time of each group's records. A group that its size limit has trimmed lacks
+/// records from a time for which the others still have theirs.
+fn complete_since_ms(groups: &[(Range<u64>, Option<u64>)], share: u64) -> Option<u64> {
+    let is_trimmed = |offsets: &Range<u64>| offsets.start > 0 && offsets.end - offsets.start >= share / 2;
+    let trimmed = groups.iter().filter(|(offsets, _)| is_trimmed(offsets)).filter_map(|(_, earliest)| *earliest);
+
+    trimmed.max().or_else(|| groups.iter().filter_map(|(_, earliest)| *earliest).min())
+}
+
 pub(super) async fn connections(
     node: &Integration,
     client_id: &ClientId,
@@ -81,9 +105,12 @@ pub(super) async fn connections(
 
     let (events, earliest_ms) = search(times.clone(), query.cursor.as_deref(), query.limit).await?;
     let start_ms = query.from_ms.max(wall_clock_before(Duration::from_millis(age_ms_max(node)?)).unix_ms());
+    let begin_ms = earliest_ms.unwrap_or(wall_clock().unix_ms()).max(start_ms);
+    let begin_ms = (begin_ms > query.from_ms && query.cursor.is_none()).then_some(begin_ms);
+
     let covered = earliest_ms.map(|earliest| earliest.max(start_ms)..=wall_clock().unix_ms().min(*times.end()));
     let Some(covered) = covered.filter(|covered| covered.start() < covered.end() && query.cursor.is_none()) else {
-        return Ok(ConnectionHistory { events, covered_and_online_ms: None });
+        return Ok(ConnectionHistory { events, begin_ms, covered_and_online_ms: None });
     };
 
     let presence =
@@ -97,7 +124,7 @@ pub(super) async fn connections(
     let parsed = all.items.iter().filter_map(|record| serde_json::from_slice(&record.message.payload).ok());
     let is_known = all.next.is_none() && period.covered_ms() > 0;
     let covered_and_online_ms = is_known.then(|| (period.covered_ms(), period.online_ms(parsed, last_change)));
-    Ok(ConnectionHistory { events, covered_and_online_ms })
+    Ok(ConnectionHistory { events, begin_ms, covered_and_online_ms })
 }
 
 /// Includes a gap that has ended but that no heartbeat has reported yet.
@@ -108,5 +135,18 @@ async fn gaps(node: &Integration, group: InboxGroup) -> Result<Vec<CoverageGap>,
             Ok(coverage.gaps.into())
         }
         _ => Err(IntegrationError::Unavailable),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_history_begins_with_its_first_record_or_where_a_full_group_was_trimmed() {
+        let quiet = [(0..10, Some(5)), (70..80, Some(9)), (0..0, None)];
+        assert_eq!(complete_since_ms(&quiet, 100), Some(5));
+        assert_eq!(complete_since_ms(&[&quiet[..], &[(500..590, Some(7))]].concat(), 100), Some(7));
+        assert_eq!(complete_since_ms(&[(0..0, None)], 100), None);
     }
 }

@@ -146,6 +146,10 @@ impl IntegrationAdmin for Integration {
         }
     }
 
+    async fn messages_begin_ms(&self) -> Result<u64, IntegrationError> {
+        history::messages_begin_ms(self).await
+    }
+
     async fn connections(
         &self,
         client_id: &ClientId,

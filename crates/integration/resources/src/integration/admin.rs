@@ -181,6 +181,8 @@ pub struct HistoryQuery {
 pub struct ConnectionHistory {
     /// The client's connect and disconnect events.
     pub events: Page<Record>,
+    /// Where the records begin, if that is after the requested start. `None` on later pages.
+    pub begin_ms: Option<u64>,
     /// The part of the requested time that the history covers, and for how much of it the client was online. `None` on
     /// later pages, and if the history covers none of it or is too long to search in one request.
     pub covered_and_online_ms: Option<(u64, u64)>,
@@ -258,6 +260,9 @@ pub trait IntegrationAdmin: Send + Sync + 'static {
 
     /// Returns matching messages, oldest first.
     async fn messages(&self, query: HistoryQuery) -> Result<Page<Record>, IntegrationError>;
+
+    /// Returns the Unix time before which the message history has no records, or lacks some.
+    async fn messages_begin_ms(&self) -> Result<u64, IntegrationError>;
 
     async fn connections(
         &self,

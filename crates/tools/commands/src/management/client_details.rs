@@ -98,6 +98,9 @@ fn findings(details: &ClientDetails) -> String {
     let unavailable = &details.unavailable;
     let mut text = match findings {
         [] if !unavailable.is_empty() => String::new(),
+        [] if details.presence.is_none() && details.registered => {
+            "This device is registered, and has not connected yet.\n".to_owned()
+        }
         [] if details.presence.is_none() && details.session.is_none() => {
             "There is no record of this client id. Client ids are case-sensitive.\n".to_owned()
         }
@@ -139,6 +142,7 @@ fn summary(details: &ClientDetails) -> String {
     let fields = [
         ("client", Some(details.client_id.clone())),
         ("status", Some(state)),
+        ("identity", details.registered.then(|| "registered".to_owned())),
         ("node", open.map(|open| open.node.clone()).or(client.node)),
         ("address", open.map(|open| open.address.clone())),
         ("user", open.map(|open| open.username.clone()).or(client.username)),

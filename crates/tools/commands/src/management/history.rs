@@ -92,6 +92,12 @@ impl RangeArguments {
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         self.last.map(|last| format!("from={}&", now_ms.saturating_sub(last.into()))).unwrap_or_default()
     }
+
+    fn report_shorter_range(&self, records_begin_at: Option<u64>) {
+        if let Some(at) = records_begin_at.filter(|_| self.last.is_some()) {
+            output::print_stderr(format_args!("note: the history begins at {}, within the requested time", utc(at)));
+        }
+    }
 }
 
 pub fn run(command: &HistoryCommand) -> Result<(), Failure> {
@@ -142,6 +148,8 @@ fn messages(MessagesArguments { topic, client_id, condition, range }: &MessagesA
 
     let path = format!("messages?{query}{}", range.parameter());
     let pages = read_pages::<Messages>(&Api::new(&range.api)?, &path, range.limit, |page| page.next.as_deref())?;
+    range.report_shorter_range(pages.first().and_then(|page| page.body.records_begin_at));
+
     if range.api.json {
         return pages.iter().try_for_each(Received::print_json_lines);
     }
@@ -172,7 +180,9 @@ fn trace(TraceArguments { message, client_id }: &TraceArguments) -> Result<(), F
         nodes.iter().for_each(|node| output::print_stderr(format_args!("{} {warning}", output::printable(node))));
     }
 
-    let row = |Recipient { client_id, result, reason, steps }: &Recipient| {
+    let row = |Recipient { client_id, result, reason, reason_is_inferred, steps }: &Recipient| {
+        let reason =
+            reason.as_ref().map(|why| if *reason_is_inferred { format!("{why} (inferred)") } else { why.clone() });
         let (node, at) = steps.last().map(|step| (&step.node, step.at)).unzip();
         vec![client_id.clone(), result.clone(), optional(reason.as_ref()), optional(node), time(at)]
     };
@@ -183,6 +193,8 @@ fn trace(TraceArguments { message, client_id }: &TraceArguments) -> Result<(), F
 fn connections(ConnectionsArguments { client_id, range }: &ConnectionsArguments) -> Result<(), Failure> {
     let path = format!("clients/{}/connections?{}", encode_segment(client_id), range.parameter());
     let pages = read_pages::<Connections>(&Api::new(&range.api)?, &path, range.limit, |page| page.next.as_deref())?;
+    range.report_shorter_range(pages.first().and_then(|page| page.body.records_begin_at));
+
     let events = pages.iter().flat_map(|page| &page.body.events);
     if range.api.json {
         let mut summary = pages.first().map(|page| page.json.clone()).unwrap_or_default();

@@ -12,3 +12,4 @@ pub(crate) mod outage;
 mod power_loss;
 mod seeds;
 pub(crate) mod shipped_elsewhere;
+mod sick_node;

@@ -93,6 +93,10 @@ impl IntegrationAdmin for Unconfigured {
         Err(IntegrationError::HistoryOff)
     }
 
+    async fn messages_begin_ms(&self) -> Result<u64, IntegrationError> {
+        Err(IntegrationError::HistoryOff)
+    }
+
     async fn connections(&self, _: &ClientId, _: HistoryQuery) -> Result<ConnectionHistory, IntegrationError> {
         Err(IntegrationError::HistoryOff)
     }
