@@ -26,6 +26,8 @@ x-node: &node
 
 x-settings: &settings
   ROLLCALL_STOP_TIMEOUT_S: "30"
+  # For the links in notifications: the published admin port of n1.
+  ROLLCALL_NODE__CONSOLE_URL: http://127.0.0.1:8191
   ROLLCALL_CLUSTER__NAME: compose
   ROLLCALL_CLUSTER__SEEDS: n1:7400,n2:7400,n3:7400
   ROLLCALL_CLUSTER__EXPECT_NODES: "3"

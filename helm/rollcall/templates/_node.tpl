@@ -19,6 +19,10 @@
   value: /var/lib/rollcall/data
 - name: ROLLCALL_STOP_TIMEOUT_S
   value: {{ sub .Values.shutdown.graceSeconds .Values.shutdown.delaySeconds | max 1 | min 86400 | quote }}
+{{- /* Links in notifications would otherwise name a pod. No Service exposes the console, so this is the address of
+       `kubectl port-forward`. Older images ignore the variable, and `config.node.console_url` overrides it. */}}
+- name: ROLLCALL_DEFAULT_CONSOLE_URL
+  value: {{ include "rollcall.adminScheme" . }}://127.0.0.1:8081
 - name: ROLLCALL_VOLUME_SIZE
   value: {{ include "rollcall.volumeSize" . | quote }}
 {{- /* Not set by default, because older images reject the key. The node derives the default from the volume size. */}}
