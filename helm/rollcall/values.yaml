@@ -74,7 +74,7 @@ apply:
   # -- Timeout of the job, in seconds. Helm itself waits for five minutes, unless its `--timeout` is longer.
   seconds: 3600
 
-# -- Additional settings by section and key, as in the configuration reference. Keys that the chart sets itself are rejected. So are secrets: pass them with `secretFiles` or `extraEnv`.
+# -- Additional settings by section and key, as in the configuration reference. Keys that the chart sets itself are rejected. So are secrets: pass them with `secretFiles` or `extraEnv`. If you expose the console, set `node.console_url` for the links in notifications.
 config: {}
 
 # -- Additional environment variables for the nodes, in the format of a container's `env`. A variable for a setting overrides `config`.
@@ -105,7 +105,7 @@ tls:
   # -- DNS names on the cert-manager certificate, in addition to those of the Services.
   dnsNames: []
   publicIssuerRef:
-    # -- Name of a public ACME issuer, such as Let's Encrypt, which rejects the names of Services. cert-manager then creates a certificate for `tls.dnsNames` alone. With `tls.certManager` or `tls.secretName` too, only clients that request one of those names get it.
+    # -- Name of a public ACME issuer, such as Let's Encrypt, which rejects the names of Services. cert-manager then creates a certificate for `tls.dnsNames` alone. With `tls.certManager` or `tls.secretName` too, only clients that request one of those names get it. The issuer needs a DNS-01 solver: HTTP-01 needs port 80 at these names, which the Services of this chart do not have.
     name: ""
     # -- Kind of the public issuer.
     kind: ClusterIssuer

@@ -5,7 +5,7 @@ import unittest
 
 from helm_python.errors import HelmError
 
-from rendering import Rendered, variables
+from rendering import CHART, ROOT, Rendered, variables
 
 NAMES = ["mqtt.example.com"]
 PUBLIC = {"enabled": True, "dnsNames": NAMES, "publicIssuerRef": {"name": "letsencrypt"}}
@@ -23,6 +23,13 @@ class PublicIssuer(unittest.TestCase):
         self.assertEqual(certificate["dnsNames"], NAMES)
         self.assertEqual(certificate["issuerRef"]["kind"], "ClusterIssuer")
         self.assertEqual(secret_of(rendered, "tls"), certificate["secretName"])
+
+    def test_the_pages_require_dns_01_while_no_service_can_receive_an_http_01_challenge(self) -> None:
+        services = Rendered({"tls": PUBLIC}).all("Service")
+        self.assertNotIn(80, [port["port"] for service in services for port in service["spec"]["ports"]])
+
+        for page in (CHART / "values.yaml", CHART / "README.md", ROOT / "docs/operating/kubernetes.md"):
+            self.assertTrue("DNS-01" in page.read_text(), page)
 
     def test_the_settings_check_does_not_need_the_certificate(self) -> None:
         self.assertNotIn("LISTENERS__MQTTS", json.dumps(Rendered({"tls": PUBLIC}).job("check-settings")))
