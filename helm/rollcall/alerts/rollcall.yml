@@ -1,8 +1,11 @@
 # Prometheus alert rules. The chart wraps them in a PrometheusRule, and the compose file mounts them unchanged. They expect
 # the labels `job="rollcall"`, `cluster` and `node`, the node's name, on every series.
 #
+# The labels `cluster`, `namespace` and `service` together identify a cluster, so every `by` and `on` lists all three.
+# The Prometheus operator adds the last two. Elsewhere they may be missing.
+#
 # The nodes decide what is wrong, and the rules turn their alarms into alerts. A new alarm needs no rule.
-# The tests are in tests/deploy/test_alarm_rules.py and tests/deploy/alerts_test.yml.
+# The tests are in tests/deploy: test_alarm_rules.py, test_two_clusters.py and alerts_test.yml.
 groups:
   - name: rollcall-alarms
     rules:
@@ -11,10 +14,10 @@ groups:
       - record: rollcall:other_alarms
         expr: |
           (
-            max by (cluster, namespace, node, name, subject, severity) (rollcall_alarm_active{scope="node"})
-              or max by (cluster, namespace, name, subject, severity) (rollcall_alarm_active{scope="cluster"})
+            max by (cluster, namespace, service, node, name, subject, severity) (rollcall_alarm_active{scope="node"})
+              or max by (cluster, namespace, service, name, subject, severity) (rollcall_alarm_active{scope="cluster"})
           )
-          unless on (name, subject) (
+          unless on (cluster, namespace, service, name, subject) (
             rollcall_alarm_active{name=~"node_down|link_relayed|queries_failing|presence_mismatch|invariant_violated"}
               or rollcall_alarm_active{name=~"storage_failed|disk_slow|file_unusable|certificate_expiring"}
               or rollcall_alarm_active{name=~"limit_reached|queue_dropping|messages_dropping|messages_lost|connects_rejected"}
@@ -28,14 +31,15 @@ groups:
           rollcall:other_alarms{severity="critical"}
             unless (
               rollcall:other_alarms{name=~"no_lease|no_leader|no_quota_share|replica_behind"}
-                and on (cluster, node) rollcall_alarm_active{name=~"no_quorum|replica_failed|storage_failed|invariant_violated"}
+                and on (cluster, namespace, service, node) rollcall_alarm_active{name=~"no_quorum|replica_failed|storage_failed|invariant_violated"}
             )
             unless (
-              rollcall:other_alarms{name="replica_failed"} and on (cluster, node) rollcall_alarm_active{name="storage_failed"}
+              rollcall:other_alarms{name="replica_failed"}
+                and on (cluster, namespace, service, node) rollcall_alarm_active{name="storage_failed"}
             )
             unless (
               rollcall:other_alarms{name=~"no_lease|no_leader|no_quota_share|replica_behind|no_quorum|group_unavailable"}
-                and on (cluster) ALERTS{alertname="RollcallGroupWithoutLeader", alertstate="firing"}
+                and on (cluster, namespace, service) ALERTS{alertname="RollcallGroupWithoutLeader", alertstate="firing"}
             )
       # `max_over_time` keeps an alarm that flaps pending. A restarted node may need long to catch up, so `replica_behind`
       # counts only after twelve minutes.
@@ -62,7 +66,7 @@ groups:
           summary: "{{ or $labels.node $labels.cluster }} has the alarm {{ $labels.name }} {{ $labels.subject }}"
           description: Run `rollcall alarms` for the cause and the remedy.
       - alert: RollcallIncident
-        expr: max by (cluster, namespace, node, name, subject) (rollcall_alarm_recent{name!~"lease_lost|node_lost"})
+        expr: max by (cluster, namespace, service, node, name, subject) (rollcall_alarm_recent{name!~"lease_lost|node_lost"})
         labels:
           severity: warning
         annotations:
@@ -83,7 +87,7 @@ groups:
           description: Its clients are reported offline once its lease expires. A Raft group is unavailable while a majority of its replicas is down.
       # The delay covers a change of leader between the scrapes of two nodes.
       - alert: RollcallGroupWithoutLeader
-        expr: sum by (cluster, group) (rollcall_raft_leader) == 0
+        expr: sum by (cluster, namespace, service, group) (rollcall_raft_leader) == 0
         for: 1m
         labels:
           severity: critical
@@ -92,7 +96,7 @@ groups:
           description: For a partition, its clients cannot connect and their status cannot be queried. For an inbox group, persistent sessions and their publishers are blocked. A majority of the group's replicas are down or cannot reach each other.
       - alert: RollcallStatusSlow
         expr: |
-          histogram_quantile(0.99, sum by (cluster, node, le) (rate(rollcall_status_query_seconds_bucket[5m]))) > 0.5
+          histogram_quantile(0.99, sum by (cluster, namespace, service, node, le) (rate(rollcall_status_query_seconds_bucket[5m]))) > 0.5
         for: 5m
         labels:
           severity: warning
@@ -104,7 +108,7 @@ groups:
   - name: rollcall-answers
     rules:
       - alert: RollcallStatusUnavailable
-        expr: max by (cluster, node) (rollcall_alarm_active{name="queries_failing"})
+        expr: max by (cluster, namespace, service, node) (rollcall_alarm_active{name="queries_failing"})
         labels:
           severity: critical
         annotations:
@@ -118,7 +122,7 @@ groups:
           summary: "{{ $labels.node }} has mismatches between open sockets and presence records"
           description: The node normally repairs mismatches within one lease. A lasting mismatch is a bug; keep the node's log.
       - alert: RollcallInvariantViolated
-        expr: rollcall_invariant_violations_total > 0 or on (cluster, node) rollcall_alarm_active{name="invariant_violated"}
+        expr: rollcall_invariant_violations_total > 0 or on (cluster, namespace, service, node) rollcall_alarm_active{name="invariant_violated"}
         labels:
           severity: critical
         annotations:
@@ -130,8 +134,8 @@ groups:
       # It is left out while another alert, such as RollcallNodeDown, pages for the same node.
       - alert: RollcallMemberMissing
         expr: |
-          label_replace(max by (cluster, namespace, subject) (rollcall_alarm_active{name="node_down"}), "node", "$1", "subject", "(.*)")
-            unless on (cluster, node)
+          label_replace(max by (cluster, namespace, service, subject) (rollcall_alarm_active{name="node_down"}), "node", "$1", "subject", "(.*)")
+            unless on (cluster, namespace, service, node)
               ALERTS{alertname=~"Rollcall(NodeDown|CriticalAlarm|StorageFailing|InvariantViolated)", alertstate="firing"}
         for: 4m
         labels:
@@ -182,7 +186,7 @@ groups:
           summary: "Disk writes are failing on {{ $labels.node }}"
           description: The node has stopped serving and replicating. Repair the disk and restart the node, or give it an empty data directory so that it rejoins.
       - alert: RollcallSyncSlow
-        expr: max by (cluster, node) (rollcall_alarm_active{name="disk_slow"})
+        expr: max by (cluster, namespace, service, node) (rollcall_alarm_active{name="disk_slow"})
         labels:
           severity: warning
         annotations:
@@ -192,7 +196,7 @@ groups:
   - name: rollcall-limits
     rules:
       - alert: RollcallOverQuota
-        expr: max by (cluster, subject) (max_over_time(rollcall_alarm_active{name="limit_reached", subject!="spool_full"}[1m]))
+        expr: max by (cluster, namespace, service, subject) (max_over_time(rollcall_alarm_active{name="limit_reached", subject!="spool_full"}[1m]))
         for: 9m
         labels:
           severity: warning
@@ -202,7 +206,7 @@ groups:
           description: Traffic above the limit is rejected, throttled or dropped. See the limits in the configuration reference.
       - alert: RollcallMessagesDropped
         expr: |
-          max by (cluster, node, reason) (
+          max by (cluster, namespace, service, node, reason) (
             label_replace(max_over_time(rollcall_alarm_active{name="messages_dropping"}[5m]), "reason", "$1", "subject", "(.*)")
               or label_replace(max_over_time(rollcall_alarm_active{name="queue_dropping"}[5m]), "reason", "queue_full", "", "")
               or label_replace(max_over_time(rollcall_alarm_active{name="retained_filling", subject=""}[5m]), "reason", "retained_limit", "", "")
@@ -214,21 +218,21 @@ groups:
           summary: "{{ $labels.node }} keeps dropping messages: {{ $labels.reason }}"
           description: Subscribers are missing published messages. The reason label gives the cause.
       - alert: RollcallMessagesLost
-        expr: max by (cluster, node) (max_over_time(rollcall_alarms{name="messages_lost"}[5m])) > 0
+        expr: max by (cluster, namespace, service, node) (max_over_time(rollcall_alarms{name="messages_lost"}[5m])) > 0
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.node }} has lost acknowledged messages, or has suspended subscriptions"
           description: Run `rollcall alarms --history` for the reason and an affected client or sink.
       - alert: RollcallConnectsRefused
-        expr: max by (cluster) (rollcall_alarm_active{name="connects_rejected"})
+        expr: max by (cluster, namespace, service) (rollcall_alarm_active{name="connects_rejected"})
         labels:
           severity: warning
         annotations:
           summary: "A node of {{ $labels.cluster }} rejects more than 20 % of connection attempts"
           description: Run `rollcall rejections` for the cause. Common causes are wrong credentials and exceeded limits.
       - alert: RollcallCertificateRefused
-        expr: max by (cluster, node) (rollcall_alarms{name="file_unusable"}) > 0
+        expr: max by (cluster, namespace, service, node) (rollcall_alarms{name="file_unusable"}) > 0
         for: 1m
         labels:
           severity: warning
@@ -236,7 +240,7 @@ groups:
           summary: "{{ $labels.node }} has an unusable certificate, key or password file"
           description: The node keeps the previous content, if any, until it restarts. Run `rollcall alarms` for the file and the cause.
       - alert: RollcallCertificateExpiring
-        expr: max by (cluster, node) (rollcall_alarms{name="certificate_expiring"}) > 0
+        expr: max by (cluster, namespace, service, node) (rollcall_alarms{name="certificate_expiring"}) > 0
         for: 1m
         labels:
           severity: warning
@@ -248,7 +252,7 @@ groups:
   - name: rollcall-integration
     rules:
       - alert: RollcallSinkLagging
-        expr: max by (cluster, subject) (max_over_time(rollcall_alarm_active{name="sink_lagging"}[1m]))
+        expr: max by (cluster, namespace, service, subject) (max_over_time(rollcall_alarm_active{name="sink_lagging"}[1m]))
         for: 6m
         labels:
           severity: warning
@@ -257,7 +261,7 @@ groups:
           summary: "The sink {{ $labels.subject }} has been more than a minute behind for six minutes"
           description: The sink is disabled, or its target is unreachable or too slow. Records wait in the spool until it is full. `rollcall sinks list` shows the last error.
       - alert: RollcallSpoolNearlyFull
-        expr: max by (cluster, subject) (max_over_time(rollcall_alarm_active{name=~"sink_filling|sink_full"}[1m]))
+        expr: max by (cluster, namespace, service, subject) (max_over_time(rollcall_alarm_active{name=~"sink_filling|sink_full"}[1m]))
         for: 2m
         labels:
           severity: warning
@@ -269,7 +273,7 @@ groups:
       # which `increase` misses; the `unless` clauses cover that.
       - alert: RollcallSpoolRejectsPublishes
         expr: |
-          sum by (cluster) (
+          sum by (cluster, namespace, service) (
             increase(rollcall_quota_limited_total{kind="spool_full"}[10m]) > 0
               or (rollcall_quota_limited_total{kind="spool_full"} unless rollcall_quota_limited_total{kind="spool_full"} offset 10m) > 0
           )
@@ -280,7 +284,7 @@ groups:
           description: Subscribers do not receive the rejected messages either. `rollcall sinks list` shows which spools are full. Repair the target, or raise the limit.
       - alert: RollcallSinkDropsRecords
         expr: |
-          sum by (cluster, sink) (
+          sum by (cluster, namespace, service, sink) (
             increase(rollcall_sink_records_total{result="dropped"}[10m]) > 0
               or (rollcall_sink_records_total{result="dropped"} unless rollcall_sink_records_total{result="dropped"} offset 10m) > 0
           )
@@ -290,7 +294,7 @@ groups:
           summary: "The sink {{ $labels.sink }} drops records because its spool is full"
           description: Dropped records never reach the target. Repair the target, or raise the limit. See `rollcall sinks list`.
       - alert: RollcallSinkDeadLetters
-        expr: max by (cluster, subject) (max_over_time(rollcall_alarm_active{name="sink_dead_letters"}[1m]))
+        expr: max by (cluster, namespace, service, subject) (max_over_time(rollcall_alarm_active{name="sink_dead_letters"}[1m]))
         labels:
           severity: warning
           sink: "{{ $labels.subject }}"
@@ -298,7 +302,7 @@ groups:
           summary: "The sink {{ $labels.subject }} has dead letters"
           description: The target rejected these records permanently. They use spool space until you retry or delete them. `rollcall sinks dead-letters {{ $labels.subject }}` lists them.
       - alert: RollcallSinkFailing
-        expr: max by (cluster, subject) (max_over_time(rollcall_alarm_active{name="sink_failing"}[1m]))
+        expr: max by (cluster, namespace, service, subject) (max_over_time(rollcall_alarm_active{name="sink_failing"}[1m]))
         for: 5m
         labels:
           severity: warning
@@ -307,7 +311,7 @@ groups:
           summary: "The sink {{ $labels.subject }} cannot deliver"
           description: The sink keeps retrying. `rollcall sinks list` shows the last error, and `rollcall sinks blocking {{ $labels.subject }}` the records that fail.
       - alert: RollcallEventExportStalled
-        expr: max by (cluster, subject) (max_over_time(rollcall_alarm_active{name="event_export_stalled"}[1m]))
+        expr: max by (cluster, namespace, service, subject) (max_over_time(rollcall_alarm_active{name="event_export_stalled"}[1m]))
         for: 2m
         labels:
           severity: critical
@@ -316,7 +320,7 @@ groups:
           summary: "The wills and events of partition {{ $labels.subject }} do not reach rules or the history"
           description: Exported device statuses are out of date, and events are lost once they expire. `rollcall alarms` names the node; read its log.
       - alert: RollcallSourceFailing
-        expr: max by (cluster, subject) (max_over_time(rollcall_alarm_active{name="source_failing"}[1m]))
+        expr: max by (cluster, namespace, service, subject) (max_over_time(rollcall_alarm_active{name="source_failing"}[1m]))
         for: 5m
         labels:
           severity: warning
@@ -325,7 +329,7 @@ groups:
           summary: "The source {{ $labels.subject }} cannot consume or publish"
           description: The source keeps retrying. `rollcall sources list` shows the last error.
       - alert: RollcallSourceDropsRecords
-        expr: max by (cluster, subject) (max_over_time(rollcall_alarm_active{name="source_dropping"}[10m]))
+        expr: max by (cluster, namespace, service, subject) (max_over_time(rollcall_alarm_active{name="source_dropping"}[10m]))
         labels:
           severity: warning
           source: "{{ $labels.subject }}"
@@ -333,7 +337,7 @@ groups:
           summary: "The source {{ $labels.subject }} drops records that it cannot publish"
           description: The node that runs the source logs the reason, such as an invalid topic or an oversized payload.
       - alert: RollcallSourceDeadLetters
-        expr: max by (cluster, subject) (max_over_time(rollcall_alarm_active{name="source_dead_letters"}[1m]))
+        expr: max by (cluster, namespace, service, subject) (max_over_time(rollcall_alarm_active{name="source_dead_letters"}[1m]))
         labels:
           severity: warning
           source: "{{ $labels.subject }}"
@@ -341,7 +345,7 @@ groups:
           summary: "The source {{ $labels.subject }} has dead letters"
           description: The source could not publish these records. `rollcall sources dead-letters {{ $labels.subject }}` lists them.
       - alert: RollcallRuleSkipsMessages
-        expr: max by (cluster, subject) (max_over_time(rollcall_alarm_active{name="rule_failing"}[10m]))
+        expr: max by (cluster, namespace, service, subject) (max_over_time(rollcall_alarm_active{name="rule_failing"}[10m]))
         labels:
           severity: warning
           rule: "{{ $labels.subject }}"
