@@ -23,6 +23,7 @@ import composing
 import single_node
 from builder import add_builder
 from clients import Device, Reconnects, answers, asked, awaited
+from dashboard import interpolated
 from engine import STAND_IN, Engine, run, with_libraries
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -140,13 +141,13 @@ def watched(run_):
     )
     rules = [rule["name"] for group in prometheus("rules")["groups"] for rule in group["rules"]]
     file = yaml.safe_load((ROOT / "helm/rollcall/alerts/rollcall.yml").read_text())
-    assert sorted(rules) == sorted(rule["alert"] for group in file["groups"] for rule in group["rules"]), rules
+    shipped = [rule.get("alert") or rule["record"] for group in file["groups"] for rule in group["rules"]]
+    assert sorted(rules) == sorted(shipped), rules
     panels = json.loads((ROOT / "helm/rollcall/dashboards/rollcall.json").read_text())["panels"]
     full, empty = [], []
     for panel in panels:
         for target in panel.get("targets", []):
-            expression = target["expr"].replace("$__rate_interval", "1m")
-            expression = expression.replace("$cluster", ".*").replace("$node", ".*")
+            expression = interpolated(target["expr"], {"cluster": "compose"})
             result = prometheus("query", query=expression)["result"]
             (full if result else empty).append(panel["title"])
     # What is empty counts rare things: drops, refusals, limits.

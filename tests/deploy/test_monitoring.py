@@ -14,12 +14,13 @@ from pathlib import Path
 
 import yaml
 
+from dashboard import interpolated
 from rendering import CHART, ROOT, Rendered, values_in
 
 DASHBOARD = CHART / "dashboards" / "rollcall.json"
 ALERTS = CHART / "alerts" / "rollcall.yml"
 # Put on every series when it is scraped.
-SCRAPED = {"cluster", "node", "job", "le", "namespace"}
+SCRAPED = {"cluster", "node", "job", "le", "namespace", "service"}
 DATASOURCE = "${datasource}"
 # A macro that counts: its kind, and what stands in its parentheses.
 COUNTED = re.compile(r"(?<!describe_)\b(counter|gauge|histogram)!\(((?:[^()]|\([^()]*\))*)\)")
@@ -191,7 +192,7 @@ class Board(unittest.TestCase):
                 self.assertTrue(panel["description"], panel["title"])
                 self.assertEqual(panel["datasource"]["uid"], DATASOURCE)
         variables = {variable["name"] for variable in board["templating"]["list"]}
-        self.assertEqual(variables, {"datasource", "cluster", "node"})
+        self.assertEqual(variables, {"datasource", "cluster", "namespace", "service", "node"})
 
     def test_the_chart_carries_the_same_files(self):
         rendered = Rendered(values_in("everything"))
@@ -210,7 +211,7 @@ class Expressions(unittest.TestCase):
         rules = []
         for number, (place, text) in enumerate(expressions()):
             if place.startswith("panel "):
-                text = text.replace("$__rate_interval", "1m").replace("$cluster", ".*").replace("$node", ".*")
+                text = interpolated(text, {"cluster": "c"})
                 self.assertNotIn("$", text, place)
                 rules.append({"record": f"panel:{number}", "expr": text})
         with tempfile.TemporaryDirectory() as folder:
