@@ -22,7 +22,7 @@ const SEEDS_PER_SECOND: u64 = 1_000_000;
 
 /// The name and the xtask arguments of each bug-finding tool. Randomized tools use new seeds in each pass through this
 /// list; `SEED` is replaced with the first seed of the pass.
-const PARTS: [(&str, &[&str]); 43] = [
+const PARTS: [(&str, &[&str]); 45] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
     ("messages", &["simulate", "--fleet", "--seeds", "200", "--first", "SEED"]),
@@ -63,6 +63,8 @@ const PARTS: [(&str, &[&str]); 43] = [
     ("outages", &["outages"]),
     ("kubernetes", &["kubernetes"]),
     ("alerts", &["alerts"]),
+    ("dashboard", &["dashboard"]),
+    ("proxy", &["proxy"]),
     ("containers", &["containers"]),
     ("package", &["package-drill"]),
     ("platforms", &["platforms"]),

@@ -248,6 +248,10 @@ enum Command {
     },
     /// Check that Prometheus with the shipped rules stays silent on a healthy cluster. Requires prometheus.
     Alerts,
+    /// Check the dashboard's queries against two clusters, of which one loses its quorum. Requires prometheus.
+    Dashboard,
+    /// Check the manual's HAProxy configuration with devices that vanish or sleep. Requires root, haproxy and nftables.
+    Proxy,
     /// Build a Debian package and an archive in `target/packages/`. Requires Debian's dpkg-dev and binutils.
     Package {
         /// Package this binary instead of compiling one with link-time and profile-guided optimization.
@@ -344,7 +348,9 @@ fn main() -> ExitCode {
         Command::Outages { messages, silence_s } => (plan::outages(messages, silence_s), false),
         Command::Watched { seconds, timings, program } => return run_test_binary(seconds, timings, &program),
         Command::Openapi => (plan::openapi(), false),
-        Command::Alerts => (plan::alerts(), false),
+        Command::Alerts => (plan::drill_of_binary("alerts"), false),
+        Command::Dashboard => (plan::drill_of_binary("dashboard"), false),
+        Command::Proxy => (plan::drill_of_binary("proxy"), false),
         Command::Chart => (plan::chart(), false),
         Command::Console => (plan::console(), false),
         Command::Containers { from_source } => (plan::containers(from_source), false),

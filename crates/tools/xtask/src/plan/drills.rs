@@ -121,13 +121,13 @@ pub(super) fn openapi_drill() -> Step {
     }
 }
 
-/// Watches a healthy cluster with Prometheus and the shipped rules.
-pub(crate) fn alerts() -> Vec<Step> {
+/// Builds the binary, and runs a part of `tests/deploy/run` with it.
+pub(crate) fn drill_of_binary(part: &'static str) -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| step.name == "build");
 
     let repair = "read the logs in the directory printed above";
-    steps.push(deployment_step("alerts", &["alerts", "target/debug/rollcall"], repair));
+    steps.push(deployment_step(part, &[part, "target/debug/rollcall"], repair));
     steps
 }
 
