@@ -32,6 +32,8 @@ REPORT_INTERVAL_S = 5
 BURST_EVERY = 12
 BURST_MESSAGES = 30
 QUERIES_PER_REPORT = 20
+# Built once, because each opener loads the trusted certificates.
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def free_ports(count: int) -> list[int]:
@@ -45,7 +47,7 @@ def free_ports(count: int) -> list[int]:
 def get(port: int, path: str) -> bytes:
     login = base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
     request = urllib.request.Request(f"http://{HOST}:{port}{path}", headers={"Authorization": f"Basic {login}"})
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=10) as response:
+    with OPENER.open(request, timeout=10) as response:
         return response.read()
 
 

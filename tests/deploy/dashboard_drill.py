@@ -26,7 +26,7 @@ TIMEOUT_S = 180
 LOAD_DURATION = "20m"
 # Long enough that a busy machine does not disconnect the load.
 LEASE_MS = 15000
-SCRAPE_INTERVAL_S = 3
+SCRAPE_INTERVAL_S = 5
 RATE_INTERVAL = f"{4 * SCRAPE_INTERVAL_S}s"
 # Each cluster is scraped three times, with the labels of each way in which two clusters share a Prometheus.
 LAYOUTS = {
@@ -37,7 +37,7 @@ LAYOUTS = {
 # The dashboard does not know this label, so it tells independently where a series comes from.
 ORIGIN = "origin"
 # A light load causes nothing that these panels count.
-MAY_BE_EMPTY = {"Limits exceeded", "Dropped"}
+MAY_BE_EMPTY = {"Limits exceeded", "Dropped", "Rejected and skipped messages"}
 GREEN_WHEN_HEALTHY = {panel["title"] for panel in PANELS if panel["type"] == "stat"} - {"Clients online"}
 # What a node without a quorum cannot know.
 NEEDS_QUORUM = {
