@@ -182,7 +182,7 @@ class Prometheus:
     def job(cluster: Cluster, layout: str) -> dict[str, object]:
         origin = f"{cluster.name}, {layout}"
         labels = LAYOUTS[layout](cluster.name) | {"job": "rollcall", ORIGIN: origin}
-        targets = [{"targets": [cluster.address(node, "admin")], "labels": labels | {"node": node}} for node in FOUNDERS]
+        targets = [{"targets": [cluster.address(one, "admin")], "labels": labels | {"node": one}} for one in FOUNDERS]
         return {"job_name": origin, "basic_auth": {"username": USER, "password": PASSWORD}, "static_configs": targets}
 
     def api(self, path: str, parameters: dict[str, object]) -> dict | list:

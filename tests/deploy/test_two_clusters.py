@@ -1,5 +1,5 @@
-"""Clusters that share a Prometheus never mix: the labels in IDENTITY together identify a cluster, every rule keeps them,
-and every panel selects one value of each.
+"""Clusters that share a Prometheus never mix: the labels in IDENTITY together identify a cluster, every rule keeps
+them, and every panel selects one value of each.
 """
 
 import json
