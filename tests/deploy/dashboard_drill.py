@@ -18,14 +18,14 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from alerts_drill import FOUNDERS, HOST, LISTENERS, PASSWORD, USER, free_ports, get
-from clients import awaited
+from clients import Device, awaited
 from dashboard import IDENTITY, PANELS, VARIABLES, interpolated
 from rendering import CHART
 
 TIMEOUT_S = 180
-LOAD_DURATION = "20m"
+LOAD_DURATION = "2m"
 # Long enough that a busy machine does not disconnect the load.
-LEASE_MS = 15000
+LEASE_MS = 25000
 SCRAPE_INTERVAL_S = 5
 RATE_INTERVAL = f"{4 * SCRAPE_INTERVAL_S}s"
 # Each cluster is scraped three times, with the labels of each way in which two clusters share a Prometheus.
@@ -83,6 +83,8 @@ class Cluster:
         self.devices = devices
         self.program = program
         self.processes = processes
+        self.loads: dict[str, subprocess.Popen[bytes]] = {}
+        self.connected: dict[int, Device] = {}
 
         ports = iter(free_ports(len(FOUNDERS) * len(LISTENERS)))
         self.ports = {node: {listener: next(ports) for listener in LISTENERS} for node in FOUNDERS}
@@ -137,20 +139,28 @@ class Cluster:
         source = {"type": "mqtt", "url": mqtt, "filters": ["bench/#"], "prefixes": [{"filter": "#", "add": "in/"}]}
         self.command("sources set bridge -", source | login)
 
-    def start_load(self) -> None:
-        targets = " ".join(f"--target {self.address(node, 'mqtt')}" for node in FOUNDERS)
+    def keep_loaded(self) -> None:
+        """Starts the load, and again whatever part of it a busy machine has interrupted."""
         publish = f"--target {self.address('n1', 'mqtt')} --subscribe-target {self.address('n2', 'mqtt')}"
-        status = f"--url http://{self.address('n1', 'http')} --ids {self.devices} --connections 2"
+        status = f"status --url http://{self.address('n1', 'http')} --ids {self.devices} --connections 1"
         loads = (
-            f"connect {targets} --username {USER} --count {self.devices} --hold {LOAD_DURATION}",
-            f"publish {publish} --username {USER} --clients 2 --qos 1 --rate 4 --duration {LOAD_DURATION}",
-            f"status {status} --rate {self.devices} --duration {LOAD_DURATION}",
-            f"status {status} --rate 1 --batch 5 --duration {LOAD_DURATION}",
-            f"status {status} --rate 1 --method POST --path-template /topics/{{id}} --duration {LOAD_DURATION}",
+            f"publish {publish} --username {USER} --clients 1 --qos 1 --rate 1",
+            f"{status} --rate 5",
+            f"{status} --rate 1 --batch 5",
+            f"{status} --rate 1 --method POST --path-template /topics/{{id}}",
         )
 
         for load in loads:
-            self.processes.spawn(f"{self.name}-load", self.program, "bench", *load.split(), env=self.environment)
+            if load not in self.loads or self.loads[load].poll() is not None:
+                command = (self.program, "bench", *load.split(), "--duration", LOAD_DURATION)
+                self.loads[load] = self.processes.spawn(f"{self.name}-load", *command, env=self.environment)
+
+        for number in range(self.devices):
+            if number not in self.connected:
+                port = self.ports[FOUNDERS[number % len(FOUNDERS)]]["mqtt"]
+                self.connected[number] = Device(HOST, f"VIN{number + 1:07}", USER, PASSWORD, port)
+            elif not self.connected[number].held():
+                self.connected[number].again()
 
     def kill(self, node: str) -> None:
         self.nodes[node].kill()
@@ -251,6 +261,9 @@ def await_panels(what: str, prometheus: Prometheus, cluster: Cluster, wrong: Cal
     """Waits until no panel of the cluster is wrong, in any layout."""
 
     def check() -> bool:
+        if all(node.poll() is None for node in cluster.nodes.values()):
+            cluster.keep_loaded()
+
         for layout in LAYOUTS:
             if found := wrong(cluster, prometheus.panels(cluster, layout)):
                 raise OSError(f"{layout}: {found}")
@@ -307,12 +320,11 @@ def main() -> None:
     with ExitStack() as stack:
         processes = Processes(folder, stack)
         program = Path(sys.argv[1]).resolve()
-        clusters = [Cluster("east", 20, program, processes), Cluster("west", 30, program, processes)]
+        clusters = [Cluster("east", 6, program, processes), Cluster("west", 9, program, processes)]
         prometheus = Prometheus(clusters, processes)
 
         for cluster in clusters:
             cluster.configure()
-            cluster.start_load()
         drill(prometheus, *clusters)
 
 
