@@ -156,11 +156,12 @@ class Cluster:
                 self.loads[load] = self.processes.spawn(f"{self.name}-load", *command, env=self.environment)
 
         for number in range(self.devices):
+            if number in self.connected and not self.connected[number].held():
+                self.connected.pop(number).close()
+
             if number not in self.connected:
                 port = self.ports[FOUNDERS[number % len(FOUNDERS)]]["mqtt"]
                 self.connected[number] = Device(HOST, f"VIN{number + 1:07}", USER, PASSWORD, port)
-            elif not self.connected[number].held():
-                self.connected[number].again()
 
     def kill(self, node: str) -> None:
         self.nodes[node].kill()
