@@ -300,11 +300,10 @@ async fn a_new_incarnation_of_either_side_receives_the_routes_again() {
     for (first, second) in [(2, 1), (2, 2)] {
         let members = [(a.id, first), (b.id, second)];
 
-        // Before routes are announced again, it gets everything; it does not confirm anything before it knows of the other.
+        // Before its routes arrive again, `a` gets nothing if it has returned, and everything if `b` has.
         a.knows(&members);
         b.knows(&members);
-        until(|| b.receivers("b").is_empty()).await;
-        assert_eq!(b.receivers("a"), [a.id]);
+        until(|| b.receivers("b").is_empty() && b.receivers("a") == [a.id]).await;
 
         a.announces("more").await;
         assert_eq!(b.receivers("more"), [a.id]);

@@ -154,7 +154,6 @@ fn a_device_with_an_identity_keeps_its_record_outside_fleets() {
         secondary_key: DeviceKey::from([2_u8; 32]),
         properties: Box::default(),
         created_at_ms: 0,
-        updated_at_ms: 0,
     };
     let command = IdentityCommand { bytes_max: 1 << 20, changes: vec![(id("a"), IdentityChange::Restore(identity))] };
     log.apply(|entry| entry.identities = Some(command));

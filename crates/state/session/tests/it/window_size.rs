@@ -110,6 +110,8 @@ fn a_backlog_within_the_window_counts_as_a_wait_once_it_is_half_a_second_of_work
             session.wait_ms(0)
         };
 
-        assert_eq!([wait_after(15, 0), wait_after(5, 10), wait_after(0, 100)], [0, 0, 2000], "{qos:?}");
+        // The pace would give 2 s, but the client may be collecting a batch.
+        assert_eq!([wait_after(15, 0), wait_after(5, 10), wait_after(0, 100)], [0, 0, 500], "{qos:?}");
+        assert_eq!(wait_after(980, 100), 100_000, "{qos:?}");
     }
 }
