@@ -28,6 +28,8 @@ const SHARED_SEEDS: &str = "ROLLCALL_SHARED_SEEDS";
 /// The default of `node.stop_timeout_s`. The Helm chart and the systemd unit set it; older images ignore it, whereas
 /// they would reject the key.
 const STOP_TIMEOUT: &str = "ROLLCALL_STOP_TIMEOUT_S";
+/// The default of `node.console_url`, where the node's own name is not known outside. Older images ignore it.
+const DEFAULT_CONSOLE_URL: &str = "ROLLCALL_DEFAULT_CONSOLE_URL";
 /// The environment variable for the size of the data volume, as a Kubernetes quantity. It has no configuration key. An
 /// upgrade cannot resize the volume, so the defaults of `limits.inbox_bytes` and `integration.spool_bytes` are lowered
 /// to fit it.
@@ -77,6 +79,7 @@ pub(crate) fn apply(
             },
             SHARED_SEEDS => special.shared_seeds = value == "true",
             STOP_TIMEOUT => set_default(merged, "node.stop_timeout_s", &value, STOP_TIMEOUT),
+            DEFAULT_CONSOLE_URL => set_default(merged, "node.console_url", &value, DEFAULT_CONSOLE_URL),
             ADMIN_FIREWALLED => match value.to_ascii_lowercase().parse() {
                 Ok(firewalled) => special.admin_firewalled = firewalled,
                 Err(_) => merged.problems.push(format!("{ADMIN_FIREWALLED} must be true or false, not {value:?}")),

@@ -222,6 +222,12 @@ fn accepted_secrets_are_read_from_a_list_a_variable_or_a_file_and_are_redacted()
 }
 
 #[test]
+fn the_chart_sets_only_the_default_of_the_console_url() {
+    let url = |text| load(text, &[("ROLLCALL_DEFAULT_CONSOLE_URL", "http://chart")]).unwrap().config.node.console_url;
+    assert_eq!([url(""), url("node.console_url = 'https://own'")], ["http://chart", "https://own"]);
+}
+
+#[test]
 fn the_service_manager_sets_only_the_default_of_the_stop_timeout() {
     let seconds = |text| load(text, &[("ROLLCALL_STOP_TIMEOUT_S", "55")]).unwrap().config.node.stop_timeout_s;
     assert_eq!([seconds(""), seconds("node.stop_timeout_s = 9")], [55, 9]);
