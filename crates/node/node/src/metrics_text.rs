@@ -1,11 +1,13 @@
 //! Records the process's metrics and renders them in the Prometheus text format.
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use rollcall_controller::metrics::LEASES_LOST;
 use rollcall_http_gateway::RenderMetrics;
 use rollcall_operations::{
     counters::{Counters, CountersRecorder},
     node_status::process,
 };
+use rollcall_types::DisconnectReason;
 use std::{
     error::Error,
     sync::{Arc, LazyLock, OnceLock},
@@ -31,6 +33,16 @@ const BYTES_BUCKETS: &[f64] = &[
     4_000_000.0,
     16_000_000.0,
     64_000_000.0,
+];
+
+/// The prefixes of the gauges that describe replicated state.
+const REPLICATED_GAUGES: [&str; 6] = [
+    "rollcall_history_",
+    "rollcall_inbox_",
+    "rollcall_presence_mismatch",
+    "rollcall_shared_lag",
+    "rollcall_sink_",
+    "rollcall_source_",
 ];
 
 static COUNTERS: LazyLock<Arc<Counters>> = LazyLock::new(Arc::default);
@@ -60,6 +72,7 @@ pub(crate) fn renderer() -> RenderMetrics {
             rollcall_broker::describe_metrics();
             rollcall_mqtt_listener::describe_metrics();
             rollcall_tls::describe_metrics();
+            create_rare_counters();
             Some(handle)
         }
         Err(error) => {
@@ -74,6 +87,39 @@ pub(crate) fn renderer() -> RenderMetrics {
 fn render(counters: &Counters, handle: &PrometheusHandle) -> String {
     counters.export();
     handle.render()
+}
+
+/// Omits the gauges that a node without a quorum cannot know. Their last values would look healthy.
+pub(crate) fn without_replicated_gauges(text: &str) -> String {
+    let is_unknown = |line: &str| {
+        let metric = line.split(['{', ' ']).next().unwrap_or_default();
+        !metric.ends_with("_total") && REPLICATED_GAUGES.iter().any(|prefix| metric.starts_with(prefix))
+    };
+
+    text.split_inclusive('\n').filter(|line| !is_unknown(line)).collect()
+}
+
+/// Prometheus cannot see the first increase of a series that begins with it.
+fn create_rare_counters() {
+    use DisconnectReason::*;
+
+    metrics::counter!(LEASES_LOST).increment(0);
+    for reason in [
+        Normal,
+        Takeovered,
+        Kicked,
+        Discarded,
+        KeepaliveTimeout,
+        ConnectionLost,
+        ProtocolError,
+        NotAuthorized,
+        AuthenticationExpired,
+        QuotaExceeded,
+        ServerShutdown,
+        NodeLost,
+    ] {
+        metrics::counter!("rollcall_disconnects_total", "reason" => reason.name()).increment(0);
+    }
 }
 
 /// Renders what `record` records, apart from the process's recorder, which never forgets a series.
@@ -112,6 +158,13 @@ mod tests {
         let mut lines: Vec<&str> = text.lines().collect();
         lines.sort_unstable();
         lines
+    }
+
+    #[test]
+    fn a_node_without_a_quorum_keeps_its_counters_and_its_own_gauges() {
+        let kept = "rollcall_sink_records_total{sink=\"a\"} 7\nrollcall_sessions_online 0\n";
+        let text = format!("rollcall_sink_failing{{sink=\"a\"}} 0\n{kept}rollcall_shared_lag 0\n");
+        assert_eq!(without_replicated_gauges(&text), kept);
     }
 
     #[test]

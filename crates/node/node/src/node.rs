@@ -289,6 +289,10 @@ fn with_current_metrics(render: RenderMetrics, files: Arc<FileBudget>, readiness
         text.push_str(&process::render_metrics(kinds.into_iter().map(|kind| files.count(kind)).sum()));
 
         if let Some(parts) = readiness.components.upgrade().as_deref().and_then(OnceLock::get) {
+            if !parts.member.replication.groups().has_cluster_quorum() {
+                text = metrics_text::without_replicated_gauges(&text);
+            }
+
             text.push_str(&metrics_text::render_transient(&|| {
                 parts.member.broker.admin.export_topic_metrics();
                 rollcall_operations::backup::age::export(&parts.member.replication);
