@@ -9,9 +9,11 @@ use crate::step::{Step, StepTimeout};
 
 /// CI skips these slow tests, and runs the same faults in the simulation, on a smaller cluster or with fewer seeds.
 /// `verify` and the campaign run them.
-const LONG_TESTS: [&str; 64] = [
+const LONG_TESTS: [&str; 66] = [
     "upgrade::policies::",
     "fleet_mutants::",
+    "operating::setting_ranges::",
+    "a_backup_through_a_frozen_node",
     "seeds::no_seed_breaks_a_promise",
     "a_large_cluster_loses_four_nodes",
     "the_sdks_for_java_node_and_go",

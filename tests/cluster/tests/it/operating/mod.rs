@@ -20,6 +20,7 @@ mod scheduled_backups;
 mod secret_rotation;
 mod session_removal;
 pub(crate) mod sessions;
+mod setting_ranges;
 pub(crate) mod traces;
 pub(crate) mod verbs;
 
