@@ -8,6 +8,7 @@ mod change_set;
 mod client_id_rules;
 mod clients;
 pub(crate) mod devices;
+mod fleet_members;
 mod group_labels;
 pub(crate) mod header;
 mod identities;
@@ -121,6 +122,7 @@ async fn report(live: Live, changes: Arc<ChangeSet>) -> Option<Report> {
     let mut findings =
         [of_policies, of_users, of_roles, of_blocks, of_deletions, of_settings.ok()?, of_selectors].concat();
     findings.extend(webhooks::of_open_alerts(&live, &changes).await);
+    findings.extend(fleet_members::of(&live, &changes).await);
     findings.extend(group_labels::of(&live, &changes).await);
     findings.extend(revocations::of(&live, &changes).await);
     findings.extend(replicas::of(&live, &changes).await);

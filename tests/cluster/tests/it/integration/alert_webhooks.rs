@@ -129,6 +129,14 @@ fn a_webhook_with_undelivered_notifications_is_removed_only_on_request() {
     run(&format!("{set} --client-id truck-* --group --no-test --webhook {}", target.url()), 0, "is stored");
     run("show down", 0, "1 pending");
 
+    run("mute m --fleet trucks --device truck-9 --for 1h", 0, "is stored");
+    run("mute m --fleet trucks --for 2h", 0, "is stored");
+    assert_eq!(get(&cluster, 0, "alert-mutes/m")["client_id"], "truck-9");
+
+    let narrowed = ["fleets", "set", "trucks", "--client-id", "truck-2", "--dry-run"];
+    let (_, preview) = outcome(cli(&cluster, (0, ADMIN), &narrowed).output());
+    assert!(preview.contains(r#"loses devices (1) with their alerts: "truck-1""#), "{preview}");
+
     run("remove down", 1, "--discard-records");
     run(&format!("{set} --no-webhook"), 1, "--discard-records");
     run(&format!("{set} --no-webhook --discard-records"), 0, "is stored");

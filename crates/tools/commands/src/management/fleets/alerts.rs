@@ -44,7 +44,7 @@ enum AlertsCommand {
     Test(NameArguments),
     /// Remove an alert rule and its webhook, and clear its alerts.
     Remove(Removal<NameArguments>),
-    /// Create or replace a mute. Muted alerts are listed, but not raised as events.
+    /// Create or change a mute. Omitted options keep their values. Muted alerts are listed, but not raised as events.
     Mute(Change<MuteArguments>),
     /// List the mutes.
     Mutes(ListArguments),
@@ -152,7 +152,7 @@ pub fn run(arguments: &AlertsArguments) -> Result<(), Failure> {
         Some(AlertsCommand::Remove(removal)) => {
             RULES.remove_at(&removal.change, &removal.confirm(&RULES.path_of(&removal.change.of.name)))
         }
-        Some(AlertsCommand::Mute(Change { of, dry_run })) => MUTES.put(&of.mute, of.body(), *dry_run),
+        Some(AlertsCommand::Mute(Change { of, dry_run })) => mute(of, *dry_run),
         Some(AlertsCommand::Mutes(arguments)) => {
             MUTES.list(&arguments.api, &["name", "fleet", "rule", "clients", "expires", "remark"], mute_row)
         }
@@ -218,6 +218,13 @@ fn set(arguments: &RuleArguments, dry_run: bool) -> Result<(), Failure> {
     }
 
     Ok(())
+}
+
+fn mute(arguments: &MuteArguments, dry_run: bool) -> Result<(), Failure> {
+    let node = Api::new(&arguments.mute.api)?;
+    let stored = MUTES.read(&node, &arguments.mute.name)?;
+
+    MUTES.put_with(&node, &arguments.mute, (&stored, arguments.body(&stored.value)), dry_run)
 }
 
 fn show(NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
@@ -347,22 +354,40 @@ impl RuleArguments {
             ("group_by", keeps_grouping),
             ("include_never_connected", matches!(kind, "offline" | "online_share")),
         ];
-        for (field, applies) in kept {
-            if applies && body[field].is_null() {
-                body[field] = stored[field].clone();
-            }
-        }
 
+        keep_omitted(&mut body, stored, kept);
         body
     }
 }
 
 impl MuteArguments {
-    fn body(&self) -> Value {
-        json!({
+    /// Keeps the stored value of each omitted option, so that extending a mute does not widen it.
+    fn body(&self, stored: &Value) -> Value {
+        let mut body = json!({
             "fleet": self.fleet, "rule": self.rule, "client_id_pattern": self.client_id, "client_id": self.device,
             "expires_in_s": self.lifetime, "remark": self.remark,
-        })
+        });
+
+        let keeps_devices = self.client_id.is_none() && self.device.is_none();
+        let kept = [
+            ("rule", stored["fleet"] == self.fleet),
+            ("client_id", keeps_devices),
+            ("client_id_pattern", keeps_devices),
+            ("expires_at", self.lifetime.is_none()),
+            ("remark", true),
+        ];
+
+        keep_omitted(&mut body, stored, kept);
+        body
+    }
+}
+
+/// Takes each field with whether it still applies.
+fn keep_omitted(body: &mut Value, stored: &Value, fields: impl IntoIterator<Item = (&'static str, bool)>) {
+    for (field, applies) in fields {
+        if applies && body[field].is_null() {
+            body[field] = stored[field].clone();
+        }
     }
 }
 
