@@ -22,5 +22,15 @@ export default [
   { files: ["**/*.html"], processor: inline },
   { files: ["**/*.html/*.js"], languageOptions: { sourceType: "script" } },
   { files: ["crates/**"], languageOptions: { globals: globals.browser } },
+  {
+    files: ["crates/api/console/**"],
+    ignores: ["crates/api/console/api/json.js"],
+    rules: {
+      "no-restricted-syntax": ["error", {
+        selector: "CallExpression > MemberExpression:matches([property.name=json], [object.name=JSON][property.name=parse])",
+        message: "This rounds 64-bit integers. Use parseJson or readJson from api/json.js.",
+      }],
+    },
+  },
   { files: ["tests/**"], languageOptions: { globals: globals.node } },
 ];

@@ -1,5 +1,7 @@
 // The types that the console's scripts share. Only `tests/lint/run` reads this file.
 
+interface JSON { rawJSON(text: string): object }
+
 /** Anything that can be rendered. */
 type Html = object | string | number | boolean | null | undefined;
 type Tone = "good" | "warn" | "bad" | "plain";

@@ -1,6 +1,7 @@
 // Calls to the management API, and their errors.
 
 import { Store } from "../ui/store.js";
+import { parseJson, readJson } from "./json.js";
 import { session, signOut } from "./session.js";
 
 const REQUEST_TIMEOUT_MS = 15_000;
@@ -119,7 +120,7 @@ export async function open(
   });
   const isDryRun = path.startsWith("dry-run/") || (method === "POST" && path === "rules/test") || Object(body).dry_run;
   if (response.ok && method !== "GET" && !isDryRun) {
-    lastFindings.set(JSON.parse(response.headers.get("Rollcall-Findings") ?? "[]"));
+    lastFindings.set(parseJson(response.headers.get("Rollcall-Findings") ?? "[]"));
   }
   if (response.ok) return response;
   const gatewayError = fromGateway(response);
@@ -128,7 +129,7 @@ export async function open(
   }
   if (gatewayError) throw gatewayError;
   /** @type {Partial<Api.Problem>} */
-  const problem = await response.json().catch(() => ({}));
+  const problem = (await readJson(response).catch(() => null)) ?? {};
   throw new ApiError(
     response.status,
     problem.code ?? "",
@@ -156,8 +157,7 @@ export function send(path, call = {}) {
  * @returns {Promise<ResponseOf<P, M>>}
  */
 export async function request(path, call) {
-  const text = await (await send(path, call)).text();
-  return JSON.parse(text || "null");
+  return readJson(await send(path, call));
 }
 
 /**
@@ -166,7 +166,7 @@ export async function request(path, call) {
  * @param {Call} call
  * @returns {Promise<Api.DryRun>}
  */
-export const dryRun = async (path, call) => (await send(`dry-run/${path}`, call)).json();
+export const dryRun = async (path, call) => readJson(await send(`dry-run/${path}`, call));
 
 /**
  * Reads an object to edit it. With `headers`, the later PUT fails if another user has changed the object.
@@ -178,7 +178,7 @@ export const dryRun = async (path, call) => (await send(`dry-run/${path}`, call)
 export async function readForUpdate(path, signal) {
   const response = await send(path, { signal });
   const tag = response.headers.get("ETag");
-  return { value: await response.json(), headers: tag ? { "If-Match": tag } : {} };
+  return { value: await readJson(response), headers: tag ? { "If-Match": tag } : {} };
 }
 
 /** @param {unknown} error */

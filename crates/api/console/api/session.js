@@ -2,6 +2,7 @@
 
 import { toBase64, utf8 } from "../ui/bytes.js";
 import { Store } from "../ui/store.js";
+import { parseJson } from "./json.js";
 
 const KEY = "rollcall.credential";
 /** Local storage has the time of the last sign-out, and session storage has the value that it had at the sign-in. */
@@ -20,7 +21,7 @@ function stored() {
   if (missedSignOut()) sessionStorage.removeItem(KEY);
 
   try {
-    return JSON.parse(sessionStorage.getItem(KEY) ?? "null");
+    return parseJson(sessionStorage.getItem(KEY) ?? "null");
   } catch {
     return null;
   }

@@ -1,6 +1,7 @@
 // Single sign-on. This tab keeps the state of a sign-in, so the callback is bound to it and may reach any node.
 
 import { describe, request } from "./http.js";
+import { parseJson } from "./json.js";
 import { session, signOut } from "./session.js";
 import { signIn } from "./sign_in.js";
 import { signOutOtherTabs } from "./tabs.js";
@@ -23,7 +24,7 @@ export async function goToProvider(provider) {
 export async function handleCallback() {
   const params = new URLSearchParams(location.search);
   if (!params.has("state")) return;
-  const started = JSON.parse(sessionStorage.getItem(KEY) ?? "{}");
+  const started = parseJson(sessionStorage.getItem(KEY) ?? "{}");
   sessionStorage.removeItem(KEY);
   // The code must not stay in the browser's history.
   history.replaceState(null, "", redirectUri() + (started.view ?? ""));

@@ -2,6 +2,7 @@
 
 import { useEffect, useRef, useState } from "../ui/preact.js";
 import { describe, open, query, reload } from "./http.js";
+import { parseJson } from "./json.js";
 import { tabVisible } from "./polling.js";
 
 /** Nodes send a heartbeat at least every 10 s. */
@@ -66,7 +67,7 @@ export function useStream(path, onEntry) {
     (async () => {
       for await (const line of lines(path, controller.signal)) {
         /** @type {T & Partial<Api.Notice>} */
-        const entry = JSON.parse(line);
+        const entry = parseJson(line);
         if (entry.notice === "ended") return update({ state: "ended", message: entry.message });
         if (entry.notice === "started") update({ state: "live" });
         else if (entry.notice) update({ warning: entry.message });

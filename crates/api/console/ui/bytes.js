@@ -1,5 +1,7 @@
 // Lossless conversions between bytes and their text, hex and Base64 forms.
 
+import { parseJson } from "../api/json.js";
+
 /** Deeper JSON is not indented further, which bounds the size of the output. */
 const INDENT_LEVELS_MAX = 20;
 
@@ -49,7 +51,7 @@ export function payloadBytes({ payload, payload_base64 }) {
 /** @param {string} text */
 export function isJson(text) {
   try {
-    JSON.parse(text);
+    parseJson(text);
     return true;
   } catch {
     return false;

@@ -12,7 +12,8 @@ export const NONE = "–";
 /** @type {(format: (value: number) => string) => Formatter} */
 const optional = (format) => (value) => (value === null || value === undefined ? NONE : format(value));
 
-export const number = optional((value) => INTEGER.format(value));
+/** Given as text, a `LargeInteger` keeps its digits. */
+export const number = optional((value) => INTEGER.format(/** @type {`${number}`} */ (String(value))));
 
 export const rate = optional((value) => (value < 100 ? DECIMAL : INTEGER).format(value));
 

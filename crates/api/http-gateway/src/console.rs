@@ -53,6 +53,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "theme.js" SCRIPT,
     "views.js" SCRIPT,
     "api/http.js" SCRIPT,
+    "api/json.js" SCRIPT,
     "api/paging.js" SCRIPT,
     "api/polling.js" SCRIPT,
     "api/search.js" SCRIPT,

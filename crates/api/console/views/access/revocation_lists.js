@@ -1,6 +1,7 @@
 // The revocation lists of certificate authorities.
 
 import { segment, send } from "../../api/http.js";
+import { readJson } from "../../api/json.js";
 import { useQuery } from "../../api/polling.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { findingNotices } from "../../ui/findings.js";
@@ -17,7 +18,7 @@ const FILE_BYTES_MAX = 16 * 1024 * 1024;
  */
 async function upload(path, file) {
   if (file.size > FILE_BYTES_MAX) throw new Error("This file is too large: the limit is 16 MiB.");
-  return (await send(path, { method: "POST", body: file })).json();
+  return readJson(await send(path, { method: "POST", body: file }));
 }
 
 const importList = () => showForm({

@@ -1,6 +1,7 @@
 // Calls a device, and shows how far the call came.
 
 import { open, segment } from "../../api/http.js";
+import { readJson } from "../../api/json.js";
 import { mayCall } from "../../api/session.js";
 import { fromBase64, fromHex, toBase64, utf8 } from "../../ui/bytes.js";
 import { Fields } from "../../ui/fields.js";
@@ -103,7 +104,7 @@ export function CallForm({ id }) {
     const signal = AbortSignal.any([pending.current.signal, AbortSignal.timeout(timeout_ms + TIMEOUT_MARGIN_MS)]);
     try {
       const response = await open(`clients/${segment(id)}/call`, { method: "POST", body, signal });
-      setResult(await response.json());
+      setResult(await readJson(response));
     } catch (error) {
       if (!pending.current.signal.aborted) throw error;
       setResult({ result: "unknown", id: "", reason: "cancelled", detail: "you cancelled it" });

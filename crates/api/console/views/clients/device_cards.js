@@ -66,7 +66,7 @@ export function connectionCard(details) {
               will.due_at && `due at ${time(will.due_at)}`
             }<${ViewMessageButton} message=${will} /></div>`,
           ],
-          ["Epoch", presence?.epoch],
+          ["Epoch", presence?.epoch?.toString()],
         ])
       }
     <//>`;

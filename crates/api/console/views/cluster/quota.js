@@ -1,5 +1,6 @@
 // The cluster's limits, and how much of each is in use.
 
+import { LargeInteger } from "../../api/json.js";
 import { FAST_MS, ONCE, useQuery } from "../../api/polling.js";
 import { NONE, number, words } from "../../ui/format.js";
 import { Button, Card, code, Meter, Page, whenLoaded } from "../../ui/parts.js";
@@ -24,7 +25,11 @@ function Overrides() {
           key: ([key]) => key,
           columns: [
             ["Limit", ([key]) => code(key)],
-            ["Value", ([, value]) => (typeof value === "number" ? number(value) : code(value)), "number"],
+            [
+              "Value",
+              ([, value]) => (typeof value === "number" || value instanceof LargeInteger ? number(value) : code(value)),
+              "number",
+            ],
           ],
         }))
       }

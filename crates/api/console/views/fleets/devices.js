@@ -1,6 +1,7 @@
 // The devices of a fleet, worst first, and the forms that retire them.
 
 import { dryRun, open, query, segment } from "../../api/http.js";
+import { readJson } from "../../api/json.js";
 import { useList } from "../../api/paging.js";
 import { showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
@@ -61,7 +62,7 @@ async function retire(fleet, body, confirm) {
     signal: AbortSignal.timeout(RETIRE_TIMEOUT_MS),
   });
   /** @type {Api.RetiredDevices} */
-  const { retired } = await response.json();
+  const { retired } = await readJson(response);
   return `Retired ${plural(retired, "device")}.`;
 }
 

@@ -1,6 +1,7 @@
 // The alerts that were raised and cleared earlier, from the message history.
 
 import { CREATE_ONLY, query, readForUpdate, reload, request, segment } from "../../api/http.js";
+import { parseJson } from "../../api/json.js";
 import { usePages } from "../../api/paging.js";
 import { useQuery } from "../../api/polling.js";
 import { duration, NONE, time } from "../../ui/format.js";
@@ -51,7 +52,7 @@ export function PastAlerts({ fleet, rule }) {
   /** @type {Pages<Api.AlertEventData>} */
   const pages = usePages(isRecorded ? `past alerts ${where}` : null, async (cursor, limit, signal) => {
     const page = await request(`messages${query({ topic: TOPIC, where, order: "desc", cursor, limit })}`, { signal });
-    return { items: page.messages.map(({ payload }) => JSON.parse(payload ?? "{}")), next: page.next };
+    return { items: page.messages.map(({ payload }) => parseJson(payload ?? "{}")), next: page.next };
   }, SEARCH_MS);
 
   const turnOn = html`<${Button} needs="admin" onClick=${() => recordAlerts(setting?.name)}>Record alerts<//>`;

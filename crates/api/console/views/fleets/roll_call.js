@@ -1,6 +1,7 @@
 // The roll call of a fleet or a sheet: how many devices are online, and what is known about each of the others.
 
 import { query, segment, send } from "../../api/http.js";
+import { readJson } from "../../api/json.js";
 import { usePages } from "../../api/paging.js";
 import { ONCE, useLoad, useQuery } from "../../api/polling.js";
 import { navigate } from "../../router.js";
@@ -114,8 +115,9 @@ function SheetResult({ file }) {
 
   /** @type {(signal: AbortSignal) => Promise<Api.SheetPreview>} */
   const preview = async (signal) =>
-    (await send(`device-sheets/preview${query({ id_column: idColumn })}`, { method: "POST", body: file, signal }))
-      .json();
+    readJson(
+      await send(`device-sheets/preview${query({ id_column: idColumn })}`, { method: "POST", body: file, signal }),
+    );
 
   return whenLoaded(useLoad(`sheet:${idColumn}`, preview, ONCE), ({ columns, client_ids, errors }) => {
     const mistakes = errors.slice(0, MISTAKES_SHOWN).map((error) => html`<p>${describeMistake(error)}</p>`);

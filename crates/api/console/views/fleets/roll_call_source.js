@@ -1,6 +1,7 @@
 // Requests the roll call of a fleet or a sheet, as JSON or as a CSV file.
 
 import { open, query, segment } from "../../api/http.js";
+import { readJson } from "../../api/json.js";
 import { href } from "../../router.js";
 import { save } from "../../ui/download.js";
 
@@ -29,7 +30,7 @@ function send({ name, clientIds }, selection, signal) {
 }
 
 /** @type {(roster: Roster, selection: Selection, signal: AbortSignal) => Promise<Api.RollCall>} */
-export const readRollCall = async (roster, selection, signal) => (await send(roster, selection, signal)).json();
+export const readRollCall = async (roster, selection, signal) => readJson(await send(roster, selection, signal));
 
 /** @type {(roster: Roster, selection: Selection) => Promise<void>} */
 export async function exportCsv(roster, selection) {

@@ -1,6 +1,7 @@
 // The form that creates or edits an alert rule, together with its fleet and its webhook.
 
 import { CREATE_ONLY, dryRun, open, query, readForUpdate, request, segment } from "../../api/http.js";
+import { readJson } from "../../api/json.js";
 import { showForm } from "../../ui/dialog.js";
 import { splitLines } from "../../ui/fields.js";
 import { forGrowingBacklog } from "../../ui/findings.js";
@@ -244,7 +245,7 @@ export async function editAlertRule(fleet, existing) {
         signal: AbortSignal.timeout(SAVE_TIMEOUT_MS),
       };
       /** @type {Api.AlertSetup} */
-      const { tested, warnings } = await (await open(path, call)).json();
+      const { tested, warnings } = await readJson(await open(path, call));
       showSavedWarnings(`alert rule ${values.name}`, warnings);
       return `Saved alert rule ${values.name}.${tested ? " Its webhook accepted a test notification." : ""}`;
     },

@@ -1,6 +1,7 @@
 // Checks and imports a sheet, in as many requests as the node needs.
 
 import { open, query } from "../../api/http.js";
+import { readJson } from "../../api/json.js";
 
 /** Each request uploads the whole file. */
 const REQUEST_TIMEOUT_MS = 180_000;
@@ -15,7 +16,7 @@ const REQUEST_TIMEOUT_MS = 180_000;
  */
 async function upload(path, sheet, signal) {
   const bounded = AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]);
-  return (await open(path, { method: "POST", body: sheet.blob, signal: bounded })).json();
+  return readJson(await open(path, { method: "POST", body: sheet.blob, signal: bounded }));
 }
 
 /**

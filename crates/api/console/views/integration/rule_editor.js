@@ -3,6 +3,7 @@
 import { ApiError, CREATE_ONLY, readForUpdate, request, segment } from "../../api/http.js";
 import { ONCE, useLoad, useQuery } from "../../api/polling.js";
 import { href, navigate } from "../../router.js";
+import { indentJson } from "../../ui/bytes.js";
 import { Fields, QOS_FIELD } from "../../ui/fields.js";
 import { SubmitRow, TYPING_PAUSE_MS, useSubmit } from "../../ui/form.js";
 import { badge, Button, Card, code, Page, whenLoaded } from "../../ui/parts.js";
@@ -238,7 +239,7 @@ function verdict({ matched, rejected_by, output, outputs }) {
 function generatedSample({ sample_topic, sample_payload }, sample, setSample) {
   if (!sample_topic && !sample_payload) return null;
   const topic = sample_topic ?? sample.topic;
-  const payload = sample_payload ? JSON.stringify(JSON.parse(sample_payload), null, 2) : sample.payload;
+  const payload = sample_payload ? indentJson(sample_payload) : sample.payload;
   return html`
     <div class="row spread"><p>Tested a sample on ${code(topic)}</p><${Button} onClick=${() =>
       setSample({ ...sample, topic, payload })}>Edit the sample<//></div>

@@ -1,5 +1,6 @@
 // Derives form fields from a resource's JSON Schema, so that a new kind or setting needs no change in the console.
 
+import { parseJson, parseNumber } from "../../api/json.js";
 import { splitLines } from "../../ui/fields.js";
 import { capitalize } from "../../ui/format.js";
 
@@ -158,11 +159,11 @@ export function toResource(fields, values) {
 function parse({ json, label }, value) {
   if (json === "section") return value ? {} : null;
   if (value === "" || value === undefined) return undefined;
-  if (json === "integer") return Number(value);
-  if (json === "template") return /^(true|false|0|[1-9]\d*)$/.test(value) ? JSON.parse(value) : value;
+  if (json === "integer") return parseNumber(value);
+  if (json === "template") return /^(true|false|0|[1-9]\d*)$/.test(value) ? parseJson(value) : value;
   if (json === "lines") return splitLines(value);
   try {
-    return json === "any" ? JSON.parse(value) : value;
+    return json === "any" ? parseJson(value) : value;
   } catch {
     throw new Error(`${label} is not valid JSON.`);
   }
