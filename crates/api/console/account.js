@@ -11,7 +11,7 @@ import { changeOwnPassword } from "./views/access/users.js";
 
 /** @param {{ credential: SignedIn }} props */
 export function Account({ credential }) {
-  const { name, person, role, fleets } = credential;
+  const { name, person, role, scopes, fleets } = credential;
   const shownName = name ?? person ?? "API token";
   const themes = THEMES.map((one) => [one, capitalize(one)]);
   const changePassword = html`
@@ -26,6 +26,7 @@ export function Account({ credential }) {
       <div class="popup-part">
         <b>${shownName}</b>
         ${role && html`<p class="soft">Role: ${role}</p>`}
+        ${scopes && html`<p class="soft">Scopes: ${scopes.join(", ")}</p>`}
         ${fleets && html`<p class="soft">Fleets: ${fleets.join(", ")}</p>`}
       </div>
       <div class="popup-part row spread">

@@ -5,6 +5,7 @@ interface JSON { rawJSON(text: string): object }
 /** Anything that can be rendered. */
 type Html = object | string | number | boolean | null | undefined;
 type Tone = "good" | "warn" | "bad" | "plain";
+type Permission = import("./api/permissions.js").Permission;
 type Params = Record<string, string | number | boolean | null | undefined>;
 /** The values of a form, or a JSON object that is only displayed. */
 type Values = Record<string, any>;
@@ -13,7 +14,11 @@ interface Route { view: string; name: string; params: Record<string, string>; vi
 /** A token has no name. */
 /** `name` is that of a local user, and `person` that of a single sign-on. `header` is empty if a proxy adds it. */
 interface SignedIn { header: string; name: string | null; person?: string; role?: string; scopes?: string[] | null; fleets?: string[] | null }
-interface Loaded<T> { data?: T; error?: any }
+/**
+ * `data` is set only while it is current. `last` is the latest result, current or not: show it through `whenLoaded`,
+ * which marks it, or use it for what states no fact, such as the options of a filter.
+ */
+interface Loaded<T> { data?: T; last?: T; loadedAt?: number; error?: any }
 interface Slice<T> { items: T[]; next?: string | null; unanswered?: string[]; total?: number; incomplete?: boolean }
 interface Pages<T> extends Loaded<Slice<T>> { number: number; previous?: () => void; next?: () => void }
 /** `keys` maps the titles of the sortable columns to the server's sort keys. */

@@ -1,8 +1,7 @@
 // The menu of sections with its badges, and the tabs of the current section.
 
-import { request } from "./api/http.js";
-import { useLoad, useQuery } from "./api/polling.js";
-import { isLimitedToFleets } from "./api/session.js";
+import { can } from "./api/permissions.js";
+import { useQueryIf } from "./api/polling.js";
 import { number } from "./ui/format.js";
 import { icon } from "./ui/icons.js";
 import { html } from "./ui/preact.js";
@@ -17,15 +16,15 @@ const BADGES_MS = 10_000;
  * A count that could not be refreshed shows as a question mark, because no badge would mean that all is well.
  * @type {(loaded: Loaded<unknown>, count: number, tone: Tone, meaning: string) => Html}
  */
-function countBadge({ error }, count, tone, meaning) {
-  if (error) return html`<span class="count plain" title="Unknown">?</span>`;
+function countBadge({ data, last, error }, count, tone, meaning) {
+  if (!data && (last || error)) return html`<span class="count plain" title="Unknown">?</span>`;
   return count > 0 && html`<span class="count ${tone}">${number(count)}<span class="unseen"> ${meaning}</span></span>`;
 }
 
 /** @returns {Record<string, Html>} the badges by the path of their section's first view */
 function useBadges() {
-  const counts = useQuery("fleet-counts", BADGES_MS);
-  const alarms = useLoad(isLimitedToFleets() ? null : "alarms", (signal) => request("alarms", { signal }), BADGES_MS);
+  const counts = useQueryIf(can("status"), "fleet-counts", BADGES_MS);
+  const alarms = useQueryIf(can("read"), "alarms", BADGES_MS);
 
   const active = alarms.data?.alarms ?? [];
   const isCritical = active.some(({ severity }) => severity === "critical");
@@ -60,11 +59,10 @@ export function Menu({ sections, current, open }) {
 
 /** @param {{ section: Section, current: string }} props */
 export function Tabs({ section, current }) {
-  const listed = section.views.filter(({ unlisted }) => !unlisted);
-  return listed.length > 1 && html`
+  return section.views.length > 1 && html`
     <nav class="tabs" aria-label=${section.title}>
       ${
-        listed.map((view) =>
+        section.views.map((view) =>
           html`<a href=${viewHref(view)} aria-current=${view.path === current ? "page" : undefined}>${view.label}</a>`
         )
       }

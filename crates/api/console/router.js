@@ -3,12 +3,9 @@
 import { query } from "./api/http.js";
 import { Store } from "./ui/store.js";
 
-/**
- * @param {number} visit counts navigations, so that each one starts its view afresh
- * @returns {Route}
- */
-function parse(visit) {
-  const [path, ...search] = location.hash.replace(/^#\/?/, "").split("?");
+/** @param {string} target a URL fragment */
+export function parseTarget(target) {
+  const [path, ...search] = target.replace(/^#\/?/, "").split("?");
   const [view, ...rest] = path.split("/");
   let name = rest.join("/");
   try {
@@ -17,8 +14,14 @@ function parse(visit) {
     // A lone % was typed by hand, and stands for itself.
   }
   const params = Object.fromEntries(new URLSearchParams(search.join("?")));
-  return { view: view || "overview", name, params, visit };
+  return { view: view || "overview", name, params };
 }
+
+/**
+ * @param {number} visit counts navigations, so that each one starts its view afresh
+ * @returns {Route}
+ */
+const parse = (visit) => ({ ...parseTarget(location.hash), visit });
 
 export const route = new Store(parse(0));
 addEventListener("hashchange", () => route.set(parse(route.value.visit + 1)));

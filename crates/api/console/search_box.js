@@ -1,8 +1,8 @@
 // The search in the header. It suggests devices, fleets and pages, and Enter alone opens the client id as typed.
 
 import { query, request } from "./api/http.js";
+import { can } from "./api/permissions.js";
 import { ONCE, useLoad } from "./api/polling.js";
-import { isLimitedToFleets } from "./api/session.js";
 import { href, navigate } from "./router.js";
 import { TYPING_PAUSE_MS } from "./ui/form.js";
 import { icon } from "./ui/icons.js";
@@ -24,7 +24,7 @@ const contains = (name, text) => name.toLowerCase().includes(text.toLowerCase())
  */
 async function findInCluster(text, signal) {
   const byPrefix = query({ prefix: text, limit: DEVICES_MAX });
-  const isLimited = isLimitedToFleets();
+  const isLimited = !can("read");
   const [clients, identities, fleets] = await Promise.all([
     request(isLimited ? `clients${byPrefix}` : `search/clients${query({ text, limit: DEVICES_MAX })}`, { signal })
       .then((page) => page.clients, () => []),
@@ -54,7 +54,7 @@ async function findInCluster(text, signal) {
 /** @type {(text: string, sections: import("./views.js").Section[]) => Suggestion[]} */
 function findPages(text, sections) {
   const pages = sections.flatMap((section) =>
-    section.views.filter((view) => !view.unlisted && contains(view.label, text))
+    section.views.filter((view) => contains(view.label, text))
       .map((view) => ({ text: view.label, note: "Page", icon: section.icon, target: viewHref(view) }))
   );
   return pages.slice(0, PAGES_MAX);

@@ -1,6 +1,7 @@
 // The table of views. Each section is a menu entry, and its views are tabs. A view's address does not depend on its section.
 
-import { href } from "./router.js";
+import { can } from "./api/permissions.js";
+import { href, parseTarget } from "./router.js";
 import { Authenticators } from "./views/access/authenticators.js";
 import { BlockRules } from "./views/access/block_rules.js";
 import { Certificates } from "./views/access/certificates.js";
@@ -49,7 +50,8 @@ import { Overview } from "./views/overview.js";
  * @property {(route: Route) => Html} page
  * @property {(route: Route) => Html} [detail] shown instead if the route has a name
  * @property {string} [name] the name in the route that the menu opens
- * @property {boolean} [unlisted] reached only through links
+ * @property {Permission} [needs] `read` by default
+ * @property {Permission} [detailNeeds] if it differs from `needs`
  */
 
 /** @typedef {{ title: string, group?: string, icon: import("./ui/icons.js").IconName, views: View[] }} Section */
@@ -57,8 +59,11 @@ import { Overview } from "./views/overview.js";
 /** @type {(view: View) => string} */
 export const viewHref = ({ path, name }) => href(path, name);
 
+/** @type {(view: View, name?: string) => Permission} */
+export const requirementOf = ({ needs = "read", detailNeeds = needs }, name) => (name ? detailNeeds : needs);
+
 /** @type {Section[]} */
-export const SECTIONS = [
+const SECTIONS = [
   {
     title: "Overview",
     icon: "overview",
@@ -71,7 +76,7 @@ export const SECTIONS = [
     group: "Devices",
     icon: "fleets",
     views: [
-      { path: "fleets", label: "Fleets", page: Fleets, detail: Fleet },
+      { path: "fleets", label: "Fleets", page: Fleets, detail: Fleet, needs: "status" },
     ],
   },
   {
@@ -79,7 +84,7 @@ export const SECTIONS = [
     group: "Devices",
     icon: "roll_call",
     views: [
-      { path: "roll-call", label: "Roll call", page: RollCall },
+      { path: "roll-call", label: "Roll call", page: RollCall, needs: "status" },
     ],
   },
   {
@@ -87,7 +92,7 @@ export const SECTIONS = [
     group: "Devices",
     icon: "bell",
     views: [
-      { path: "alerts", label: "Alerts", page: Alerts },
+      { path: "alerts", label: "Alerts", page: Alerts, needs: "status" },
     ],
   },
   {
@@ -95,7 +100,7 @@ export const SECTIONS = [
     group: "Devices",
     icon: "device",
     views: [
-      { path: "clients", label: "Clients", page: Clients, detail: Client },
+      { path: "clients", label: "Clients", page: Clients, detail: Client, detailNeeds: "status" },
       { path: "sessions", label: "Sessions", page: Sessions },
       { path: "denials", label: "Rejections", page: Denials },
     ],
@@ -105,7 +110,7 @@ export const SECTIONS = [
     group: "Devices",
     icon: "upload",
     views: [
-      { path: "devices", name: "import", label: "Import devices", page: ImportSheet },
+      { path: "devices", name: "import", label: "Import devices", page: ImportSheet, needs: "admin" },
     ],
   },
   {
@@ -125,8 +130,8 @@ export const SECTIONS = [
     group: "Messaging",
     icon: "messages",
     views: [
-      { path: "retained", label: "Retained", page: Retained },
-      { path: "history", label: "History", page: History, detail: MessageTrace },
+      { path: "retained", label: "Retained", page: Retained, needs: "viewer" },
+      { path: "history", label: "History", page: History, detail: MessageTrace, needs: "viewer" },
     ],
   },
   {
@@ -150,8 +155,8 @@ export const SECTIONS = [
     group: "Messaging",
     icon: "tools",
     views: [
-      { path: "test-client", label: "Test client", page: TestClient },
-      { path: "trace", label: "Packet trace", page: PacketTracePage },
+      { path: "test-client", label: "Test client", page: TestClient, needs: "publish" },
+      { path: "trace", label: "Packet trace", page: PacketTracePage, needs: "operator" },
     ],
   },
   {
@@ -207,41 +212,26 @@ export const SECTIONS = [
     group: "System",
     icon: "settings",
     views: [
-      { path: "settings", label: "Settings", page: Settings },
+      { path: "settings", label: "Settings", page: Settings, needs: "admin" },
       { path: "backup", label: "Backup", page: Backup },
       { path: "audit", label: "Audit log", page: Audit },
     ],
   },
 ];
 
-/**
- * The views of a user who is limited to fleets.
- * @type {Section[]}
- */
-export const FLEET_SECTIONS = [
-  {
-    title: "Fleets",
-    group: "Devices",
-    icon: "fleets",
-    views: [
-      { path: "fleets", label: "Fleets", page: Fleets, detail: Fleet },
-      { path: "clients", label: "Devices", page: Fleets, detail: Client, unlisted: true },
-    ],
-  },
-  {
-    title: "Roll call",
-    group: "Devices",
-    icon: "roll_call",
-    views: [
-      { path: "roll-call", label: "Roll call", page: RollCall },
-    ],
-  },
-  {
-    title: "Alerts",
-    group: "Devices",
-    icon: "bell",
-    views: [
-      { path: "alerts", label: "Alerts", page: Alerts },
-    ],
-  },
-];
+/** @type {(path: string) => View | undefined} */
+export const findView = (path) => SECTIONS.flatMap(({ views }) => views).find((view) => view.path === path);
+
+/** @param {string} target from `href` */
+export function mayOpen(target) {
+  const { view: path, name } = parseTarget(target);
+  const view = findView(path);
+  return view !== undefined && can(requirementOf(view, name));
+}
+
+/** Returns the sections with only the views that the signed-in credential may open. */
+export function permittedSections() {
+  const isPermitted = (/** @type {View} */ view) => can(requirementOf(view, view.name));
+  const sections = SECTIONS.map((section) => ({ ...section, views: section.views.filter(isPermitted) }));
+  return sections.filter(({ views }) => views.length > 0);
+}

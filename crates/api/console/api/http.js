@@ -7,6 +7,7 @@ import { session, signOut } from "./session.js";
 const REQUEST_TIMEOUT_MS = 15_000;
 /** Longer than the time that a node allows a search or a connection test. */
 const SLOW_REQUEST_TIMEOUT_MS = 35_000;
+const READ_ONLY_POSTS = ["device-sheets/preview", "policies/explain", "roll-call", "rules/test"];
 
 /**
  * @typedef {object} Call
@@ -94,6 +95,9 @@ export async function open(
       "A browser cannot request a name that is only one or two dots. Use the command line.",
     );
   }
+
+  const isQuery = method === "GET" || (method === "POST" && READ_ONLY_POSTS.includes(path.split("?")[0]));
+  const isChange = !isQuery && !path.startsWith("dry-run/") && !Object(body).dry_run;
   const response = await fetch(`api/v1/${path}`, {
     method,
     signal,
@@ -111,15 +115,14 @@ export async function open(
     cache: "no-store",
   }).catch((error) => {
     if (error.name === "AbortError") throw error;
-    const outcome = method === "GET" ? "" : " The change may still have been made.";
+    const outcome = isChange ? " The change may still have been made." : "";
     throw new ApiError(
       0,
       "unreachable",
       `The node ${error.name === "TimeoutError" ? "did not respond in time" : "cannot be reached"}.${outcome}`,
     );
   });
-  const isDryRun = path.startsWith("dry-run/") || (method === "POST" && path === "rules/test") || Object(body).dry_run;
-  if (response.ok && method !== "GET" && !isDryRun) {
+  if (response.ok && isChange) {
     lastFindings.set(parseJson(response.headers.get("Rollcall-Findings") ?? "[]"));
   }
   if (response.ok) return response;

@@ -37,7 +37,7 @@ export function usePages(key, fetchSlice, intervalMs) {
     (signal) => fill(fetchSlice, cursor, size, signal),
     intervalMs,
   );
-  const next = loaded.data?.next ?? null;
+  const next = loaded.last?.next ?? null;
   return {
     ...loaded,
     number: cursors.length + 1,

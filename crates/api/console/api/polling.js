@@ -1,21 +1,33 @@
-// Hooks that load data and keep it current while the tab is visible.
+// Hooks that load data, refresh it while the tab is visible, and decide whether it is current. All views use them.
 
 import { useEffect, useState } from "../ui/preact.js";
 import { useStore } from "../ui/store.js";
-import { changes, request } from "./http.js";
+import { health } from "./health.js";
+import { ApiError, changes, request } from "./http.js";
 
 export const FAST_MS = 2000;
 const NORMAL_MS = 5000;
-/** Loads only when the view opens, and after a change. */
+/** Loads only when the view opens, after a change and after an outage. It is for data that cannot become outdated. */
 export const ONCE = Infinity;
 /** The pause is at least this many times the duration of the last load, so that open tabs cannot keep a node busy. */
 const IDLE_FACTOR = 4;
 const PAUSE_MAX_MS = 10_000;
+/** Data is no longer current once its refresh is this late. */
+const OVERDUE_MS = 8000;
+/** The node answers these calls itself and names the nodes that are missing, so they are current without a quorum. */
+const WITHOUT_QUORUM = ["alarms", "fault-tolerance", "node-status"];
 
 export const tabVisible = () => document.visibilityState === "visible";
 
+/** @type {(error: unknown) => boolean} */
+export const isNotFound = (error) => error instanceof ApiError && error.status === 404;
+
 /**
- * After a failure, `data` keeps the last result and `error` is set.
+ * @template T
+ * @typedef {Omit<Loaded<T>, "data"> & { key: string | null, recoveries?: number, isOverdue?: boolean }} State
+ */
+
+/**
  * @template T
  * @param {string | null} key identifies what is loaded; null loads nothing
  * @param {(signal: AbortSignal) => Promise<T>} load
@@ -23,38 +35,56 @@ export const tabVisible = () => document.visibilityState === "visible";
  * @returns {Loaded<T>}
  */
 export function useLoad(key, load, intervalMs = NORMAL_MS) {
-  const [state, setState] = useState(/** @type {Loaded<T> & { key: string | null }} */ ({ key }));
+  const [state, setState] = useState(/** @type {State<T>} */ ({ key }));
   const change = useStore(changes);
+  const { outage, recoveries } = useStore(health);
+
   useEffect(() => {
     if (key === null) return;
     const controller = new AbortController();
     const { signal } = controller;
+    const markOverdue = () => setState((old) => ({ ...old, isOverdue: true }));
+    let deadline = setTimeout(markOverdue, OVERDUE_MS);
     let timer = 0;
+
     const runIfVisible = () => {
       if (tabVisible()) run();
       else document.addEventListener("visibilitychange", runIfVisible, { once: true, signal });
     };
+
     const run = async () => {
       const started = performance.now();
       try {
-        const data = await load(signal);
-        if (!signal.aborted) setState({ key, data });
+        const last = await load(signal);
+        if (!signal.aborted) setState({ key, last, loadedAt: Date.now(), recoveries });
       } catch (error) {
-        if (!signal.aborted) setState((last) => ({ key, data: last.key === key ? last.data : undefined, error }));
+        // A deleted object has no last state to show.
+        if (!signal.aborted) setState((old) => ({ ...(old.key === key && !isNotFound(error) && old), key, error }));
       }
+
+      clearTimeout(deadline);
       if (signal.aborted || intervalMs === ONCE) return;
-      timer = setTimeout(
-        runIfVisible,
-        Math.max(intervalMs, Math.min((performance.now() - started) * IDLE_FACTOR, PAUSE_MAX_MS)),
-      );
+
+      const durationMs = performance.now() - started;
+      const pauseMs = Math.max(intervalMs, Math.min(durationMs * IDLE_FACTOR, PAUSE_MAX_MS));
+      timer = setTimeout(runIfVisible, pauseMs);
+      deadline = setTimeout(markOverdue, pauseMs + durationMs + OVERDUE_MS);
     };
     run();
+
     return () => {
       controller.abort();
       clearTimeout(timer);
+      clearTimeout(deadline);
     };
-  }, [key, change]);
-  return state.key === key ? state : {};
+  }, [key, change, recoveries]);
+
+  if (key === null || state.key !== key) return {};
+
+  const { last, loadedAt, error, isOverdue } = state;
+  const isConfirmed = !outage || (outage.kind === "no_quorum" && WITHOUT_QUORUM.includes(key));
+  const isCurrent = isConfirmed && !error && !isOverdue && state.recoveries === recoveries;
+  return { data: isCurrent ? last : undefined, last, loadedAt, error };
 }
 
 /**
@@ -66,4 +96,16 @@ export function useLoad(key, load, intervalMs = NORMAL_MS) {
  */
 export function useQuery(path, intervalMs) {
   return useLoad(path, (signal) => request(path, { signal }), intervalMs);
+}
+
+/**
+ * Like `useQuery`, but loads nothing unless `isEnabled`.
+ * @template {ApiPath} P
+ * @param {boolean} isEnabled
+ * @param {P} path
+ * @param {number} [intervalMs]
+ * @returns {Loaded<ResponseOf<P>>}
+ */
+export function useQueryIf(isEnabled, path, intervalMs) {
+  return useLoad(isEnabled ? path : null, (signal) => request(path, { signal }), intervalMs);
 }

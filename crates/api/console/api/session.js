@@ -51,15 +51,3 @@ export function signOut(reason) {
   sessionStorage.clear();
   session.set({ credential: null, reason });
 }
-
-export const isLimitedToFleets = () => Boolean(session.value.credential?.fleets);
-
-export const mayCall = () => can("operator") && (session.value.credential?.scopes?.includes("call") ?? true);
-
-/**
- * Only decides what the console offers: the node checks every call. An unknown role is offered everything.
- * @param {string} needed
- */
-export function can(needed) {
-  return ROLES.indexOf(session.value.credential?.role ?? "admin") >= ROLES.indexOf(needed);
-}

@@ -1,6 +1,8 @@
 // Streaming responses. They use fetch, because EventSource cannot send an Authorization header.
 
 import { useEffect, useRef, useState } from "../ui/preact.js";
+import { useStore } from "../ui/store.js";
+import { health } from "./health.js";
 import { describe, open, query, reload } from "./http.js";
 import { parseJson } from "./json.js";
 import { tabVisible } from "./polling.js";
@@ -47,7 +49,10 @@ async function* lines(path, signal) {
   }
 }
 
-/** @typedef {{ state: "idle" | "starting" | "live" | "ended" | "failed", message?: string, warning?: string }} StreamStatus */
+/** @typedef {{ state: "idle" | "starting" | "live" | "unknown" | "ended" | "failed", message?: string, warning?: string }} StreamStatus */
+
+/** @type {(status: StreamStatus) => boolean} */
+export const isOpen = ({ state }) => state === "starting" || state === "live" || state === "unknown";
 
 /**
  * Reads a stream of JSON Lines with `notice` lines, until `path` changes or the view closes.
@@ -77,7 +82,10 @@ export function useStream(path, onEntry) {
     })().catch((error) => update({ state: "failed", message: describe(error) }));
     return () => controller.abort();
   }, [path]);
-  return status;
+
+  // A node in an outage may keep a stream open although it can no longer fill it.
+  const { outage } = useStore(health);
+  return outage && status.state === "live" ? /** @type {StreamStatus} */ ({ ...status, state: "unknown" }) : status;
 }
 
 /**

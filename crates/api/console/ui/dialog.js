@@ -136,7 +136,7 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
 
 /**
  * A button that deletes an object after a confirmation.
- * @param {{ path: ApiPath, what: string, effect: Html, needs?: string, label?: string, done?: string }} props
+ * @param {{ path: ApiPath, what: string, effect: Html, needs?: Permission, label?: string, done?: string }} props
  */
 export function DeleteButton({ path, what, effect, needs = "admin", label = "Delete", done = "Deleted" }) {
   // Only a loss that the dialog has shown counts as confirmed.

@@ -29,7 +29,7 @@ export function useSubmit(action) {
   return { ...state, submit };
 }
 
-/** @param {{ error: Html, busy?: boolean, label: string, kind?: string, needs?: string, children?: Html }} props */
+/** @param {{ error: Html, busy?: boolean, label: string, kind?: string, needs?: Permission, children?: Html }} props */
 export function SubmitRow({ error, busy, label, kind = "primary", needs, children }) {
   return html`
     <${ErrorNotice} error=${error} />

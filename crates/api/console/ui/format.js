@@ -12,8 +12,13 @@ export const NONE = "–";
 /** @type {(format: (value: number) => string) => Formatter} */
 const optional = (format) => (value) => (value === null || value === undefined ? NONE : format(value));
 
-/** Given as text, a `LargeInteger` keeps its digits. */
-export const number = optional((value) => INTEGER.format(/** @type {`${number}`} */ (String(value))));
+/**
+ * Given as text, a `LargeInteger` keeps its digits.
+ * @type {(value: number | import("../api/json.js").LargeInteger | null | undefined) => string}
+ */
+export const number = (
+  value,
+) => (value === null || value === undefined ? NONE : INTEGER.format(/** @type {`${number}`} */ (String(value))));
 
 export const rate = optional((value) => (value < 100 ? DECIMAL : INTEGER).format(value));
 

@@ -1,11 +1,12 @@
 // The small building blocks of all views.
 
+import { health } from "../api/health.js";
 import { describe } from "../api/http.js";
-import { can, isLimitedToFleets } from "../api/session.js";
+import { can } from "../api/permissions.js";
 import { href } from "../router.js";
-import { NONE } from "./format.js";
+import { NONE, time } from "./format.js";
 import { icon } from "./icons.js";
-import { html, useEffect } from "./preact.js";
+import { html, useEffect, useState } from "./preact.js";
 import { toast } from "./toast.js";
 
 /** @param {{ title: string, intro?: Html, parent?: [string, string], badge?: Html, actions?: Html, children?: Html }} props */
@@ -33,24 +34,25 @@ export function Card({ title, id, actions, children }) {
 }
 
 /**
- * A button that is disabled unless the user has the role `needs`. A failure of `onClick` is shown as a toast.
- * @param {{ needs?: string, kind?: string, type?: string, disabled?: boolean, onClick?: () => unknown, children?: Html }} props
+ * A button that is shown only with the permission `needs`. A failure of `onClick` is shown as a toast.
+ * @param {{ needs?: Permission, kind?: string, type?: string, onClick?: () => unknown, children?: Html }} props
  */
-export function Button({ needs = "viewer", kind, type = "button", disabled, onClick, ...rest }) {
-  // No role lets such a user change anything.
-  if (needs !== "viewer" && isLimitedToFleets()) return null;
-  const allowed = can(needs);
+export function Button({ needs, kind, type = "button", onClick, ...rest }) {
+  const [busy, setBusy] = useState(false);
+  if (needs && !can(needs)) return null;
+
   const click = async () => {
+    if (busy) return;
+
+    setBusy(true);
     try {
       await onClick?.();
     } catch (error) {
       toast(describe(error), "bad");
     }
+    setBusy(false);
   };
-  return html`<button type=${type} class=${kind} disabled=${disabled || !allowed} title=${
-    allowed ? undefined : `Requires the role ${needs}`
-  }
-    onClick=${click} ...${rest} />`;
+  return html`<button type=${type} class=${kind} aria-busy=${busy} onClick=${click} ...${rest} />`;
 }
 
 /** @type {(tone: Tone, text: string) => Html} */
@@ -68,12 +70,10 @@ export const Notice = ({ tone = "plain", children }) => html`<div class="notice 
 /** @param {{ children: Html }} props */
 export const Empty = ({ children }) => html`<p class="empty">${children}</p>`;
 
-/** @param {{ error: unknown, stale?: boolean }} props */
-export function ErrorNotice({ error, stale }) {
-  return error
-    ? html`<p class="notice bad" role="alert">${describe(error)}${stale && " The data below may be out of date."}</p>`
-    : null;
-}
+/** @param {{ error: unknown }} props */
+export const ErrorNotice = (
+  { error },
+) => (error ? html`<p class="notice bad" role="alert">${describe(error)}</p>` : null);
 
 /** @param {string[] | undefined} names */
 export function unansweredNotice(names) {
@@ -81,15 +81,22 @@ export function unansweredNotice(names) {
 }
 
 /**
- * Renders loaded data, with the states before the first result and after a failure.
+ * Renders loaded data. Data that is not current is grey, and has the time at which it was loaded.
  * @template T
  * @param {Loaded<T>} loaded
  * @param {(data: T) => Html} content
  */
-export function whenLoaded({ data, error }, content) {
+export function whenLoaded({ data, last, loadedAt, error }, content) {
+  if (last === undefined) {
+    return error ? html`<${ErrorNotice} error=${error} />` : html`<p class="empty loading">Loading…</p>`;
+  }
+
+  const isStale = data === undefined;
+  // During an outage, the banner gives the cause once for the whole page.
   return html`
-    <${ErrorNotice} error=${error} stale=${data !== undefined} />
-    ${data === undefined ? !error && html`<p class="empty loading">Loading…</p>` : content(data)}`;
+    <${ErrorNotice} error=${!health.value.outage && error} />
+    ${isStale && html`<p class="stale-note">May be out of date. Loaded at ${time(loadedAt)}.</p>`}
+    <div class="loaded ${isStale ? "stale" : ""}">${content(last)}</div>`;
 }
 
 /**

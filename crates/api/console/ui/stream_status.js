@@ -8,6 +8,7 @@ import { html } from "./preact.js";
 const STATES = {
   starting: ["plain", "Starting"],
   live: ["good", "Live"],
+  unknown: ["warn", "Unknown"],
   ended: ["plain", "Ended"],
   failed: ["bad", "Failed"],
 };

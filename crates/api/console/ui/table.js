@@ -1,7 +1,6 @@
 // Tables. On narrow screens each row becomes a card, whose labels come from `data-label`.
 
 import { usePageSize } from "../api/paging.js";
-import { isLimitedToFleets } from "../api/session.js";
 import { route } from "../router.js";
 import { plural } from "./format.js";
 import { Empty, unansweredNotice, whenLoaded } from "./parts.js";
@@ -76,8 +75,7 @@ function pager(status, previous, next) {
  * @param {Table<T>} table
  * @param {number} [first] the index of the first row in the whole list
  */
-function onePage(rows, { label, empty, key, columns: all, sorting }, first = 0) {
-  const columns = isLimitedToFleets() ? all.filter(([, , style]) => style !== "actions") : all;
+function onePage(rows, { label, empty, key, columns, sorting }, first = 0) {
   if (rows.length === 0) return html`<${Empty}>${empty}<//>`;
   return html`
     <div class="table"><table aria-label=${label} class=${sorting && "sortable"}>
@@ -130,11 +128,11 @@ function header(title, style, sorting) {
  * @param {Table<T> & { noun?: string, toolbar?: Html }} options `noun` names one row in the total
  */
 export function pagedTable(pages, options) {
-  const { data, number, previous, next } = pages;
+  const { data, last, number, previous, next } = pages;
   const empty = next ? "No match so far. Choose Next to continue the search." : options.empty;
   const { noun = "result", toolbar } = options;
   // A list without a total is a plain one, which the server cannot sort.
-  const sorting = data?.total === undefined ? undefined : options.sorting;
+  const sorting = last?.total === undefined ? undefined : options.sorting;
   return html`
     ${
       Boolean(data?.total || toolbar) && html`
@@ -148,5 +146,5 @@ export function pagedTable(pages, options) {
         ({ items, unanswered }) => [unansweredNotice(unanswered), onePage(items, { ...options, empty, sorting })],
       )
     }
-    ${pager(`Page ${number}${data ? `, ${plural(data.items.length, "row")}` : ""}`, previous, next)}`;
+    ${pager(`Page ${number}${last ? `, ${plural(last.items.length, "row")}` : ""}`, previous, next)}`;
 }

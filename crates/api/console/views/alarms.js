@@ -7,6 +7,7 @@ import { ago, duration, time, words } from "../ui/format.js";
 import { badge, Card, code, Page, unansweredNotice, whenLoaded } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { pagedTable, table } from "../ui/table.js";
+import { mayOpen } from "../views.js";
 import { alarmLink } from "./alarm_links.js";
 
 const SEVERITIES = ["info", "warning", "critical"];
@@ -30,7 +31,7 @@ const ALARM_COLUMNS = [
 /** @type {import("../ui/table.js").Column<Api.Alarm>} */
 const LINK_COLUMN = ["Actions", (alarm) => {
   const [label, target] = alarmLink(alarm);
-  return html`<a class="button" href=${target}>Open ${label}</a>`;
+  return mayOpen(target) && html`<a class="button" href=${target}>Open ${label}</a>`;
 }, "actions"];
 
 /**

@@ -3,7 +3,7 @@
 import { useQuery } from "../api/polling.js";
 import { href } from "../router.js";
 import { plural } from "../ui/format.js";
-import { badge, Card, Notice, Page, unansweredNotice, whenLoaded } from "../ui/parts.js";
+import { badge, Card, Page, unansweredNotice, whenLoaded } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { activeAlarmTable } from "./alarms.js";
 import { countingNotices, WorstFleets } from "./fleets/list.js";
@@ -20,7 +20,7 @@ function Devices({ params }) {
     if (fleets.length === 0) return not_ready.length ? countingNotices(not_ready) : html`<${FirstSteps} />`;
 
     return html`
-      <${DeviceTotals} counts=${counts} rules=${rules} />
+      <${DeviceTotals} fleets=${fleets} isCurrent=${Boolean(counts.data)} rules=${rules} />
       ${countingNotices(not_ready)}
       <div class="columns worst">
         <${WorstFleets} fleets=${fleets} rules=${rules} />
@@ -32,20 +32,19 @@ function Devices({ params }) {
 /** @param {Route} route */
 export function Overview({ params }) {
   const alarms = useQuery("alarms");
-  const { data: cluster } = useQuery("cluster");
+  const { data: cluster, last } = useQuery("cluster");
   const intro = cluster
     && `Cluster ${cluster.name}, ${plural(cluster.members.length, "node")}, version ${cluster.version}`;
 
-  const active = alarms.data?.alarms ?? [];
+  const active = alarms.last?.alarms ?? [];
   const critical = active.filter(({ severity }) => severity === "critical");
   const others = active.filter(({ severity }) => severity !== "critical");
-  const summary = active.length > 0
+  const summary = alarms.data && active.length > 0
     && html`<a href=${href("alarms")}>${badge(critical.length ? "bad" : "warn", plural(active.length, "alarm"))}</a>`;
   const history = html`<a class="button" href=${href("alarms")}>History</a>`;
 
   return html`
     <${Page} title="Overview" intro=${intro} badge=${summary}>
-      ${cluster?.missing_quorum && html`<${Notice} tone="bad">The cluster has ${cluster.missing_quorum}.<//>`}
       ${
         critical.length > 0
         && html`<${Card} title="Critical alarms" id="critical">${
@@ -53,7 +52,7 @@ export function Overview({ params }) {
         }<//>`
       }
       <${Devices} params=${params} />
-      <${Traffic} nodes=${cluster?.members ?? []} params=${params} />
+      <${Traffic} nodes=${last?.members ?? []} params=${params} />
       <${Card} title=${critical.length ? "Other alarms" : "Alarms"} id="alarms" actions=${history}>
         ${
           whenLoaded(alarms, ({ unanswered }) => [

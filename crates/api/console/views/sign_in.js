@@ -40,7 +40,7 @@ function ProviderButton({ label, action }) {
 }
 
 function Providers() {
-  const { providers = [], caller } = useQuery("sign-in").data ?? {};
+  const { providers = [], caller } = useQuery("sign-in").last ?? {};
   return html`
     ${
       caller

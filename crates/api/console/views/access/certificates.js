@@ -119,7 +119,7 @@ export function Certificates({ params }) {
       type: "select",
       options: [
         ["", "All"],
-        ...(authorities.data?.certificate_authorities ?? []).map((one) => [one.id, one.common_name]),
+        ...(authorities.last?.certificate_authorities ?? []).map((one) => [one.id, one.common_name]),
       ],
     },
   ];

@@ -1,6 +1,7 @@
 // Client id rules, which make the user name the client id.
 
 import { CREATE_ONLY, readForUpdate, request, segment } from "../../api/http.js";
+import { can } from "../../api/permissions.js";
 import { useQuery } from "../../api/polling.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { splitLines } from "../../ui/fields.js";
@@ -58,11 +59,11 @@ async function edit(name) {
  * @param {{ name: string, fleet?: Api.Fleet }} props
  */
 export function ClientIdRemedy({ name, fleet }) {
-  if (!fleet?.warnings?.some((warning) => RESOLVED_WARNINGS.includes(warning.code))) return null;
+  if (!can("admin") || !fleet?.warnings?.some((warning) => RESOLVED_WARNINGS.includes(warning.code))) return null;
 
   const usernames = fleet.usernames?.length ? fleet.usernames : fleet.client_ids;
   const suggest = () => create({ name, usernames });
-  return html`<div class="row"><${Button} needs="admin" onClick=${suggest}>Use user names as client ids<//></div>`;
+  return html`<div class="row"><${Button} onClick=${suggest}>Use user names as client ids<//></div>`;
 }
 
 export function ClientIdRules() {

@@ -1,7 +1,7 @@
 // The OpenID providers with which staff sign in, and the roles that their rules give.
 
 import { request, segment } from "../../api/http.js";
-import { ONCE, useQuery } from "../../api/polling.js";
+import { useQuery } from "../../api/polling.js";
 import { redirectUri } from "../../api/sso.js";
 import { DeleteButton, showDetails } from "../../ui/dialog.js";
 import { badge, Button, Card, code, facts, Page, whenLoaded } from "../../ui/parts.js";
@@ -36,7 +36,7 @@ async function test(name) {
 }
 
 export function SingleSignOn() {
-  const loaded = useQuery("sso-providers", ONCE);
+  const loaded = useQuery("sso-providers");
   const create = html`<${Button} needs="admin" kind="primary" onClick=${() =>
     editResource("sso-providers")}>Create identity provider<//>`;
 

@@ -2,6 +2,7 @@
 
 import { CREATE_ONLY, query, readForUpdate, request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
+import { can } from "../../api/permissions.js";
 import { useQuery } from "../../api/polling.js";
 import { passwordCredential, ROLES, session } from "../../api/session.js";
 import { loadRole } from "../../api/sign_in.js";
@@ -162,7 +163,8 @@ function overlapButton({ username, overlap_ends_at }) {
       },
     });
 
-  return html`<${Button} needs="admin" onClick=${show}>Valid until ${time(overlap_ends_at)}<//>`;
+  const text = `Valid until ${time(overlap_ends_at)}`;
+  return can("admin") ? html`<${Button} onClick=${show}>${text}<//>` : text;
 }
 
 /** @param {Route} route */

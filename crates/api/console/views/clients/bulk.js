@@ -1,6 +1,7 @@
 // Selects clients in a list, and kicks them or deletes their sessions together.
 
 import { request } from "../../api/http.js";
+import { can } from "../../api/permissions.js";
 import { showForm } from "../../ui/dialog.js";
 import { number, plural } from "../../ui/format.js";
 import { Button } from "../../ui/parts.js";
@@ -14,7 +15,7 @@ const SELECT_ALL_MAX = 10_000;
 const NAMED_MAX = 5;
 
 /**
- * Returns a column of checkboxes and a toolbar. The selection spans pages, and ends when `key` changes.
+ * Returns a column of checkboxes and a toolbar, if the user may act. The selection spans pages, and ends when `key` changes.
  * @param {string} key
  * @param {Pages<{ client_id: string }>} pages
  * @param {import("../../api/paging.js").Fetcher<{ client_id: string }>} fetchSlice
@@ -30,6 +31,8 @@ export function useBulkAction(key, { data }, fetchSlice, kind) {
   const column = ["Select", ({ client_id: id }) => html`
     <input type="checkbox" aria-label="Select ${id}" checked=${ids.includes(id)}
       onChange=${() => select(ids.includes(id) ? ids.filter((other) => other !== id) : [...ids, id])} />`, "select"];
+  if (!can("operator")) return { columns: [], toolbar: null };
+
   const toolbar = (items.length > 0 || ids.length > 0) && html`
     <${Button} onClick=${() => select([...ids, ...items.map((one) => one.client_id)])}>Select page<//>
     ${
@@ -45,7 +48,7 @@ export function useBulkAction(key, { data }, fetchSlice, kind) {
         kind === "client" ? "Kick" : "Delete"
       } ${plural(ids.length, kind)}<//>`
     }`;
-  return { column, toolbar };
+  return { columns: [column], toolbar };
 }
 
 /**

@@ -2,7 +2,6 @@
 
 import { open, segment } from "../../api/http.js";
 import { readJson } from "../../api/json.js";
-import { mayCall } from "../../api/session.js";
 import { fromBase64, fromHex, toBase64, utf8 } from "../../ui/bytes.js";
 import { Fields } from "../../ui/fields.js";
 import { SubmitRow, useSubmit } from "../../ui/form.js";
@@ -119,7 +118,7 @@ export function CallForm({ id }) {
         <div class="inline">${fields([...OPTIONS, ID_FORMAT])}</div>
         ${wantsReply && fields([values.id_format === "none" ? FIXED_REPLY_TOPIC : REPLY_TOPIC])}
         ${fields([WAIT])}
-        <${SubmitRow} ...${form} label="Call" needs=${mayCall() ? "viewer" : "operator"}>${
+        <${SubmitRow} ...${form} label="Call" needs="call">${
           form.busy && html`<${Button} onClick=${cancel}>Cancel<//>`
         }<//>
       </form>

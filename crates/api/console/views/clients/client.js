@@ -1,8 +1,8 @@
 // The page of one device. It starts with whether the device is online, and shows only the parts that have content.
 
 import { segment } from "../../api/http.js";
+import { can } from "../../api/permissions.js";
 import { FAST_MS, useQuery } from "../../api/polling.js";
-import { isLimitedToFleets, mayCall } from "../../api/session.js";
 import { useReloadOnTransition } from "../../api/streams.js";
 import { href } from "../../router.js";
 import { Button, Card, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
@@ -31,24 +31,22 @@ function DevicePage({ id }) {
   const [calls, openCall] = useTool(focusCallForm);
   const [traces, openTrace] = useTool(() => document.getElementById("trace")?.scrollIntoView());
 
-  const { data, error } = loaded;
-  // An old response must not be shown as the current state.
-  const state = data && !error ? data.state : "unknown";
-  const isLimited = isLimitedToFleets();
+  const { data, last, error } = loaded;
+  const state = data?.state ?? "unknown";
   const isHidden = error?.code === "unknown_client";
   const isRemovable = data && (data.state !== "no_record" || data.details?.session || data.credential?.certificates[0]);
 
   const actions = !isHidden && html`
-    ${(!isLimited || mayCall()) && html`<${Button} disabled=${!mayCall()} onClick=${openCall}>Call…<//>`}
+    <${Button} needs="call" onClick=${openCall}>Call…<//>
     <${Button} needs="operator" onClick=${openTrace}>Trace packets…<//>
-    ${!isLimited && html`<a class="button" href=${href("history", "", { client_id: id })}>Message history</a>`}
+    ${can("viewer") && html`<a class="button" href=${href("history", "", { client_id: id })}>Message history</a>`}
     ${state === "online" && html`<${KickButton} id=${id} />`}
     ${isRemovable && html`<${DecommissionButton} id=${id} />`}`;
 
   return html`
-    <${Page} title=${id} parent=${isLimited ? ["fleets", "Fleets"] : ["clients", "Clients"]} actions=${actions}
-      badge=${html`<span id="status" role="status">${Boolean(data || error) && !isHidden && stateBadge(state)}</span>`}>
-      ${whenLoaded(isHidden ? { error } : loaded, (device) => content(device, state))}
+    <${Page} title=${id} parent=${can("read") ? ["clients", "Clients"] : ["fleets", "Fleets"]} actions=${actions}
+      badge=${html`<span id="status" role="status">${Boolean(last || error) && !isHidden && stateBadge(state)}</span>`}>
+      ${whenLoaded(loaded, (device) => content(device, state))}
       ${calls && html`<${CallForm} id=${id} />`}
       ${traces && html`<${PacketTrace} clientId=${id} />`}
     <//>`;

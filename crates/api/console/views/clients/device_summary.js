@@ -1,5 +1,6 @@
 // The top of a device's page: whether it is online, since when and why, and what is wrong with it.
 
+import { can } from "../../api/permissions.js";
 import { href } from "../../router.js";
 import { ago, disconnectReason, plural, time, words } from "../../ui/format.js";
 import { badge } from "../../ui/parts.js";
@@ -24,7 +25,7 @@ export function summary(device, state) {
     device.retired && "It is retired, and returns to its fleets when it connects.",
     device.alerts.length > 0 && `It has ${plural(device.alerts.length, "open alert")}.`,
   ].filter(Boolean);
-  const search = state === "no_record" && !lastRejection(device)
+  const search = state === "no_record" && !lastRejection(device) && can("read")
     && html`<a class="button" href=${href("clients", "", { text: device.client_id })}>Find ids that contain it</a>`;
 
   return html`

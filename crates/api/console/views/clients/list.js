@@ -63,8 +63,8 @@ export function Clients({ params }) {
   const key = JSON.stringify(params);
   const fetchSlice = fetchClients(params, sorting);
   const pages = usePages(key, fetchSlice, SEARCH_MS);
-  const { column, toolbar } = useBulkAction(key, pages, fetchSlice, "client");
-  const { data } = useQuery("nodes");
+  const { columns: selection, toolbar } = useBulkAction(key, pages, fetchSlice, "client");
+  const nodes = useQuery("nodes").last?.nodes ?? [];
   /** @type {Field[]} */
   const filters = [
     { name: "text", label: "Id or user contains" },
@@ -83,7 +83,7 @@ export function Clients({ params }) {
       label: "Node",
       type: "select",
       narrow: true,
-      options: [["", "All"], ...(data?.nodes.map(({ name }) => name) ?? [])],
+      options: [["", "All"], ...nodes.map(({ name }) => name)],
     },
     CHANGED_FIELD,
     ...(params.changed === "between" ? RANGE_FIELDS : []),
@@ -101,9 +101,9 @@ export function Clients({ params }) {
             sorting,
             toolbar,
             columns: [
-              column,
+              ...selection,
               ["Client id", (client) => clientLink(client.client_id)],
-              ["Status", (client) => statusBadge(pages.error ? null : client.online)],
+              ["Status", (client) => statusBadge(pages.data ? client.online : null)],
               ["Since", (client) => ago(client.since), "nowrap"],
               ["Node", (client) => client.node ?? NONE],
               ["User", (client) => client.username ?? NONE],

@@ -1,7 +1,7 @@
 // A live, time-limited trace of MQTT packets on all nodes.
 
 import { query } from "../../api/http.js";
-import { useLog, useStream } from "../../api/streams.js";
+import { isOpen, useLog, useStream } from "../../api/streams.js";
 import { Fields } from "../../ui/fields.js";
 import { preciseTime } from "../../ui/format.js";
 import { payloadPreview } from "../../ui/message.js";
@@ -34,7 +34,7 @@ export function PacketTrace({ clientId }) {
   const log = useLog();
   // The fragment is not sent. It makes a repeated trace a new stream.
   const status = useStream(run.path && `${run.path}#${run.number}`, log.add);
-  const running = status.state === "starting" || status.state === "live";
+  const running = isOpen(status);
   const toggle = (/** @type {Event} */ event) => {
     event.preventDefault();
     setRun({ path: running ? null : `trace${query(values)}`, number: run.number + 1 });

@@ -55,7 +55,7 @@ export function Sessions({ params }) {
   const key = JSON.stringify(params);
   const fetchSlice = fetchSessions(params);
   const pages = usePages(key, fetchSlice, SEARCH_MS);
-  const { column, toolbar } = useBulkAction(key, pages, fetchSlice, "session");
+  const { columns: selection, toolbar } = useBulkAction(key, pages, fetchSlice, "session");
   const actions =
     html`<${Button} needs="operator" kind="risky" onClick=${showSessionRemoval}>Delete offline sessions<//>`;
   return html`
@@ -71,9 +71,9 @@ export function Sessions({ params }) {
             sorting: sortingOf(params, "client_id", SORT_KEYS),
             toolbar,
             columns: [
-              column,
+              ...selection,
               ["Client id", (session) => clientLink(session.client_id)],
-              ["Status", (session) => statusBadge(pages.error ? null : session.connected)],
+              ["Status", (session) => statusBadge(pages.data ? session.connected : null)],
               ["User", (session) => session.username || NONE],
               ["Subscriptions", (session) => number(session.subscriptions), "number"],
               ["Queued", (session) => number(session.queued_messages), "number"],

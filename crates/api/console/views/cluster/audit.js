@@ -38,7 +38,7 @@ export function Audit({ params }) {
       <${Card}>
         <${Filters} fields=${FILTERS} params=${params} button="Search" />
         ${
-          pages.data?.incomplete && html`
+          pages.last?.incomplete && html`
           <${Notice} tone="warn">The cluster has dropped older records that may match. Search the nodes' logs for ${
             code("rollcall::audit")
           }.<//>`

@@ -1,6 +1,7 @@
 // Shows when the last backups were made, and downloads one of the whole cluster.
 
 import { query, reload } from "../../api/http.js";
+import { can } from "../../api/permissions.js";
 import { useQuery } from "../../api/polling.js";
 import { download } from "../../ui/download.js";
 import { SubmitRow, useSubmit } from "../../ui/form.js";
@@ -30,7 +31,13 @@ function LastBackups() {
   );
 }
 
-export function Backup() {
+export const Backup = () => html`
+  <${Page} title="Backup">
+    <${LastBackups} />
+    ${can("admin") && html`<${Download} />`}
+  <//>`;
+
+function Download() {
   const [result, setResult] = useState("");
   const form = useSubmit(async () => {
     setResult("");
@@ -39,24 +46,21 @@ export function Backup() {
     reload();
   });
   return html`
-    <${Page} title="Backup">
-      <${LastBackups} />
-      <${Card} title="Download a backup">
-        <div class="prose">
-          <ul>
-            <li>The cluster keeps serving. The audit log records the backup.</li>
-            <li>The file contains users, policies, tokens, certificates, identities, resources, client records, retained messages and sessions.</li>
-            <li>It does not contain the nodes' configuration, the spools of sinks or the history.</li>
-            <li>The browser holds the file until it is complete. For a large cluster, use <code>rollcall backup</code>.</li>
-            <li>Verify the file with <code>rollcall restore FILE --check</code>. A restore needs a new, empty cluster.</li>
-          </ul>
-        </div>
-        <${Notice} tone="warn">Keep the file secret. It is not encrypted, and holds password hashes, keys and messages.<//>
-        <form class="stack" onSubmit=${form.submit}>
-          <${SubmitRow} ...${form} label="Download backup" needs="admin"><span role="status">${
-            form.busy ? "Creating the backup…" : result
-          }</span><//>
-        </form>
-      <//>
+    <${Card} title="Download a backup">
+      <div class="prose">
+        <ul>
+          <li>The cluster keeps serving. The audit log records the backup.</li>
+          <li>The file contains users, policies, tokens, certificates, identities, resources, client records, retained messages and sessions.</li>
+          <li>It does not contain the nodes' configuration, the spools of sinks or the history.</li>
+          <li>The browser holds the file until it is complete. For a large cluster, use <code>rollcall backup</code>.</li>
+          <li>Verify the file with <code>rollcall restore FILE --check</code>. A restore needs a new, empty cluster.</li>
+        </ul>
+      </div>
+      <${Notice} tone="warn">Keep the file secret. It is not encrypted, and holds password hashes, keys and messages.<//>
+      <form class="stack" onSubmit=${form.submit}>
+        <${SubmitRow} ...${form} label="Download backup"><span role="status">${
+          form.busy ? "Creating the backup…" : result
+        }</span><//>
+      </form>
     <//>`;
 }

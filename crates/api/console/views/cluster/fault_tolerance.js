@@ -32,9 +32,8 @@ function description({ summary, remedy, unavailable_groups: unavailable }) {
 
 export function FaultTolerance() {
   const loaded = useQuery("fault-tolerance");
-  const current = loaded.error ? undefined : loaded.data;
   return html`
-    <${Card} title="Fault tolerance" id="fault-tolerance" actions=${current && badges(current)}>
+    <${Card} title="Fault tolerance" id="fault-tolerance" actions=${loaded.data && badges(loaded.data)}>
       ${whenLoaded(loaded, description)}
     <//>`;
 }

@@ -1,19 +1,24 @@
 // The members of the cluster, their load, and the actions that take one out of service.
 
+import { health } from "../../api/health.js";
 import { query, request, segment } from "../../api/http.js";
 import { FAST_MS, useQuery } from "../../api/polling.js";
 import { href } from "../../router.js";
 import { showForm } from "../../ui/dialog.js";
 import { number, plural, rate } from "../../ui/format.js";
-import { badge, Button, Card, code, Notice, Page, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, code, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { FaultTolerance } from "./fault_tolerance.js";
 import { NodeResources } from "./node_resources.js";
 import { RebalanceButton, RebalanceProgress } from "./rebalance.js";
 
-/** @param {Api.Node} node */
-function state({ alive, draining, leaving }) {
+/** @type {(node: Api.Node, isCurrent: boolean, cluster: Api.Cluster) => Html} */
+function state({ name, alive, draining, leaving }, isCurrent, { node: here }) {
+  // Only a quorum can record that a member is down, so without one all members appear alive.
+  if (name === here && health.value.outage?.kind === "no_quorum") return badge("bad", "No quorum");
+  if (!isCurrent) return badge("warn", "Unknown");
+
   if (leaving) return badge("warn", "Leaving");
   if (draining) return badge("warn", "Drained");
   return alive ? badge("good", "Serving") : badge("bad", "Down");
@@ -90,10 +95,9 @@ export function Nodes() {
   const stats = useQuery(`stats${query({ since: Number.MAX_SAFE_INTEGER })}`, FAST_MS);
   const load = (
     /** @type {Api.Node} */ { name },
-  ) => (stats.error ? undefined : stats.data?.nodes.find(({ node }) => node === name));
-  const here = loaded.data?.node;
-  const latest = useQuery("rebalance", FAST_MS);
-  const rebalance = latest.error ? undefined : latest.data?.rebalance;
+  ) => stats.data?.nodes.find(({ node }) => node === name);
+  const here = loaded.last?.node;
+  const rebalance = useQuery("rebalance", FAST_MS).data?.rebalance;
   const actions = here && html`
     <${RebalanceButton} rebalance=${rebalance} />
     <${Button} needs="operator" onClick=${() => editLogLevel(here)}>Log level<//>`;
@@ -101,7 +105,6 @@ export function Nodes() {
     <${Page} title="Nodes" intro=${here && `This console is served by ${here}.`} actions=${actions}>
       ${
         whenLoaded(loaded, (cluster) => html`
-        ${cluster.missing_quorum && html`<${Notice} tone="bad">The cluster has ${cluster.missing_quorum}.<//>`}
         ${rebalance && html`<${RebalanceProgress} rebalance=${rebalance} />`}
         <${Card}>
           ${
@@ -111,7 +114,7 @@ export function Nodes() {
               key: ({ id }) => id,
               columns: [
                 ["Node", ({ name }) => html`<a href=${href("clients", "", { node: name })}>${name}</a>`],
-                ["State", state],
+                ["State", (node) => state(node, Boolean(loaded.data) && !cluster.missing_quorum, cluster)],
                 [
                   "Address",
                   ({ mesh, zone }) => html`${code(mesh)}${zone && html`<div class="soft">Zone ${zone}</div>`}`,

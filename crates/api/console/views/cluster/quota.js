@@ -1,7 +1,7 @@
 // The cluster's limits, and how much of each is in use.
 
 import { LargeInteger } from "../../api/json.js";
-import { FAST_MS, ONCE, useQuery } from "../../api/polling.js";
+import { FAST_MS, useQuery } from "../../api/polling.js";
 import { NONE, number, words } from "../../ui/format.js";
 import { Button, Card, code, Meter, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
@@ -13,7 +13,7 @@ const METADATA = ["name", "revision", "warnings"];
 
 /** The limits that take precedence over each node's configuration. */
 function Overrides() {
-  const loaded = useQuery("limits", ONCE);
+  const loaded = useQuery("limits");
   const edit = html`<${Button} needs="admin" disabled=${!loaded.data} onClick=${() =>
     editResource("limits", loaded.data?.items[0]?.name)}>Change limits<//>`;
   return html`

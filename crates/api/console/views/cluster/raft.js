@@ -10,7 +10,7 @@ export function Raft() {
   const cluster = useQuery("cluster", FAST_MS);
   const placement = useQuery("partitions", FAST_MS);
   const name = (/** @type {number} */ id) =>
-    cluster.data?.members.find((member) => member.id === id)?.name ?? `node ${id}`;
+    cluster.last?.members.find((member) => member.id === id)?.name ?? `node ${id}`;
   const replicas = (/** @type {Api.Partition} */ { replicas: ids, lags, leader }) =>
     ids.map((id, index) => {
       const lag = id === leader ? null : (lags?.[index] ?? null);

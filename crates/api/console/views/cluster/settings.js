@@ -1,11 +1,11 @@
 // The settings in force on a node.
 
 import { query } from "../../api/http.js";
-import { ONCE, useQuery } from "../../api/polling.js";
-import { can } from "../../api/session.js";
+import { can } from "../../api/permissions.js";
+import { useQuery } from "../../api/polling.js";
 import { href } from "../../router.js";
 import { Filters } from "../../ui/form.js";
-import { badge, Card, code, Notice, Page, whenLoaded } from "../../ui/parts.js";
+import { badge, Card, code, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 
@@ -28,18 +28,14 @@ function valueCell({ value, ignored }) {
 export function Settings({ params }) {
   return html`
     <${Page} title="Settings" intro="The values in force on a node, without secrets. To change one that a file or a variable sets, edit it there and restart the node.">
-      ${
-        can("admin")
-          ? html`<${SettingList} params=${params} />`
-          : html`<${Notice}>Reading the settings requires the role admin.<//>`
-      }
+      <${SettingList} params=${params} />
     <//>`;
 }
 
 /** @param {Pick<Route, "params">} props */
 function SettingList({ params }) {
-  const { data: cluster } = useQuery("cluster", ONCE);
-  const loaded = useQuery(`settings${query({ node: params.node })}`, ONCE);
+  const cluster = useQuery("cluster").last;
+  const loaded = useQuery(`settings${query({ node: params.node })}`);
   const search = (params.search ?? "").toLowerCase();
   const matches = (/** @type {Api.NodeSetting} */ { key, value, origin, description }) =>
     search

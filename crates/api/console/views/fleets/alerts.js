@@ -1,8 +1,8 @@
 // The open alerts of all fleets.
 
 import { useList } from "../../api/paging.js";
+import { can } from "../../api/permissions.js";
 import { useQuery } from "../../api/polling.js";
-import { isLimitedToFleets } from "../../api/session.js";
 import { Filters } from "../../ui/form.js";
 import { ago, time, words } from "../../ui/format.js";
 import { badge, Button, Card, Page } from "../../ui/parts.js";
@@ -43,7 +43,7 @@ export function alertTable(omitted) {
 
 /** @param {Route} route */
 export function Alerts({ params }) {
-  const rules = useQuery("alert-rules").data?.items ?? [];
+  const rules = useQuery("alert-rules").last?.items ?? [];
   const ofFleet = rules.filter((one) => !params.fleet || one.fleet === params.fleet).map(({ name }) => name);
   const fleets = [...new Set([params.fleet, ...rules.map((one) => one.fleet)])].filter(Boolean).sort();
   // The rule that was chosen may belong to the previously chosen fleet.
@@ -72,6 +72,6 @@ export function Alerts({ params }) {
         ${pagedTable(pages, { ...alertTable(), noun: "alert" })}
       <//>
       <${Mutes} fleet=${params.fleet} />
-      ${!isLimitedToFleets() && html`<${PastAlerts} fleet=${params.fleet} rule=${rule} />`}
+      ${can("viewer") && html`<${PastAlerts} fleet=${params.fleet} rule=${rule} />`}
     <//>`;
 }

@@ -1,7 +1,7 @@
 // One fleet: its counts, also by label, its online share over time, alerts, rules, mutes and worst devices.
 
 import { query, request, segment } from "../../api/http.js";
-import { FAST_MS, useQuery } from "../../api/polling.js";
+import { FAST_MS, isNotFound, useQuery } from "../../api/polling.js";
 import { href, navigate } from "../../router.js";
 import { Chart, rangeSeconds, TimeRange } from "../../ui/chart.js";
 import { showForm } from "../../ui/dialog.js";
@@ -64,9 +64,9 @@ export function Fleet({ name, params }) {
 
 /** @param {Pick<Route, "name" | "params">} route */
 function FleetPage({ name, params }) {
-  const { data: fleet } = useQuery(`fleets/${segment(name)}`, SLOW_MS);
+  const { data: fleet, last } = useQuery(`fleets/${segment(name)}`, SLOW_MS);
   const counts = useQuery(`fleets/${segment(name)}/counts`, FAST_MS);
-  const actions = fleet && html`
+  const actions = last && !isNotFound(counts.error) && html`
     <a class="button primary" href=${rollCallHref(name)}>Roll call</a>
     <${Button} onClick=${() => exportCsv({ name }, {})}>Export missing devices<//>
     <${Button} needs="admin" onClick=${() => editFleet(name)}>Edit fleet<//>
@@ -81,7 +81,7 @@ function FleetPage({ name, params }) {
   }
   const parent = params.only === "devices" ? [`fleets/${segment(name)}`, "Fleet overview"] : ["fleets", "Fleets"];
   return html`
-    <${Page} title=${name} parent=${parent} intro=${fleet && summary(fleet)} actions=${actions}>
+    <${Page} title=${name} parent=${parent} intro=${last && summary(last)} actions=${actions}>
       ${warningNotices(fleet?.warnings?.filter((warning) => warning.code !== "not_checked"))}
       <${ClientIdRemedy} name=${name} fleet=${fleet} />
       ${content}
@@ -167,7 +167,7 @@ function Details({ name, params, counts }) {
     }>
       ${whenLoaded(alerts, (page) => (page.rules.length ? table(page.alerts, alertTable("Fleet")) : noRule))}
     <//>
-    <${AlertRules} fleet=${name} totals=${alerts.error ? undefined : alerts.data?.rules} />
+    <${AlertRules} fleet=${name} totals=${alerts.data?.rules} />
     <${Mutes} fleet=${name} />
     <${FleetDevices} fleet=${name} params=${params} />`;
 }

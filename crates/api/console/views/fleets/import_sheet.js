@@ -2,7 +2,6 @@
 
 import { query, reload } from "../../api/http.js";
 import { ONCE, useLoad } from "../../api/polling.js";
-import { can } from "../../api/session.js";
 import { href } from "../../router.js";
 import { Fields } from "../../ui/fields.js";
 import { findingNotices } from "../../ui/findings.js";
@@ -143,10 +142,10 @@ function Preview({ sheet, values, onChange, onDone }) {
   }, ONCE);
 
   // The last result stays during a new check, so that a control keeps the focus.
-  const last = useRef(checked.data);
-  last.current = checked.data ?? last.current;
+  const last = useRef(checked.last);
+  last.current = checked.last ?? last.current;
   const check = last.current;
-  const isReady = Boolean(checked.data && !checked.data.errors.length);
+  const isReady = Boolean(checked.last && !checked.last.errors.length);
 
   const warnings = check?.plan.findings.filter(({ severity }) => severity !== "note") ?? [];
   const [accepted, setAccepted] = useState("");
@@ -158,7 +157,7 @@ function Preview({ sheet, values, onChange, onDone }) {
       onChange=${(/** @type {Values} */ { accept }) => setAccepted(accept ? String(check?.plan.confirm) : "")} />`;
 
   const form = useSubmit(async () => {
-    if (!isReady) return;
+    if (!isReady) throw new Error("Wait until the sheet is checked, and correct its errors.");
     if (isHarmful && !isAccepted) throw new Error("Accept the effects above, or correct the sheet.");
 
     const totals = await importAll(
@@ -211,7 +210,7 @@ function Preview({ sheet, values, onChange, onDone }) {
 export function ImportSheet({ params }) {
   const [values, setValues] = useState(/** @type {Values} */ ({ fleet: params.fleet }));
   const [totals, setTotals] = useState(/** @type {Totals | null} */ (null));
-  const { data: sheet, error } = useSheet(values.sheet);
+  const { last: sheet, error } = useSheet(values.sheet);
 
   const restart = () => {
     setValues({ fleet: values.fleet });
@@ -235,7 +234,6 @@ export function ImportSheet({ params }) {
       && html`<${Preview} key=${sheet.chosenAt} sheet=${sheet} values=${values} onChange=${setValues} onDone=${setTotals} />`
     }`;
   if (totals) content = html`<${Result} totals=${totals} onRestart=${restart} />`;
-  if (!can("admin")) content = html`<${Notice}>An import requires the role admin.<//>`;
 
   return html`
     <${Page} title="Import devices" intro="One sheet creates the devices, their users and their labels. Nothing changes until you confirm the preview.">

@@ -10,7 +10,6 @@ import { shareCell } from "../../ui/state_bar.js";
 import { table } from "../../ui/table.js";
 import { exportCsv, rollCallHref, SCAN_MS } from "./roll_call_source.js";
 
-const LABELS_MS = 60_000;
 const WORST_SHOWN = 10;
 
 /** @type {(labels: string[], wanted?: string) => string | undefined} */
@@ -70,8 +69,8 @@ function Values({ fleet, label }) {
 
 /** @param {{ fleet: string, params: Route["params"] }} props */
 export function LabelCounts({ fleet, params }) {
-  const labels = useQuery(`fleets/${segment(fleet)}/labels`, LABELS_MS);
-  const names = labels.data?.labels ?? [];
+  const labels = useQuery(`fleets/${segment(fleet)}/labels`, SCAN_MS);
+  const names = labels.last?.labels ?? [];
   const label = chooseLabel(names, params.by);
 
   const actions = label !== undefined && html`

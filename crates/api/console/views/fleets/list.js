@@ -1,8 +1,8 @@
 // All fleets with their counts, and the worst of them for the overview.
 
 import { query } from "../../api/http.js";
+import { can } from "../../api/permissions.js";
 import { useQuery } from "../../api/polling.js";
-import { can, isLimitedToFleets } from "../../api/session.js";
 import { href } from "../../router.js";
 import { NONE, number, plural } from "../../ui/format.js";
 import { badge, Button, Card, Notice, Page, whenLoaded } from "../../ui/parts.js";
@@ -75,10 +75,7 @@ export function Fleets() {
   const withUsers = useQuery(`fleet-counts${query({ users: true })}`, SCAN_MS).data?.fleets;
   const rules = useQuery("alert-rules").data?.items;
   const actions = html`
-    ${
-      can("admin") && !isLimitedToFleets()
-      && html`<a class="button" href=${href("devices", "import")}>Import devices</a>`
-    }
+    ${can("admin") && html`<a class="button" href=${href("devices", "import")}>Import devices</a>`}
     <${Button} needs="admin" kind="primary" onClick=${() => editFleet()}>Create fleet<//>`;
   const rollCall = (/** @type {Api.FleetCounts} */ { fleet }) =>
     html`<a aria-label="Roll call of ${fleet}" href=${rollCallHref(fleet)}>Roll call</a>`;

@@ -8,6 +8,7 @@ import { duration, NONE, time } from "../../ui/format.js";
 import { badge, Button, Card, Empty, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
+import { toast } from "../../ui/toast.js";
 import { detailsCell, subjectLink } from "./alert_cells.js";
 import { fleetLink } from "./list.js";
 
@@ -36,6 +37,8 @@ async function recordAlerts(name) {
     const body = { filters: [TOPIC], connections: false };
     await request(`history/${segment("default")}`, { method: "PUT", headers: CREATE_ONLY, body });
   }
+
+  toast("The history now records alerts.");
   reload();
 }
 
@@ -45,7 +48,7 @@ const equals = (field, value) => (value ? [`payload.${field} = '${value.replaceA
 /** @param {{ fleet?: string, rule?: string }} props */
 export function PastAlerts({ fleet, rule }) {
   const settings = useQuery("history");
-  const setting = settings.data?.items[0];
+  const setting = settings.last?.items[0];
   const isRecorded = Boolean(setting?.filters?.some((filter) => filter.startsWith("$rollcall-alerts/")));
   const where = [...equals("fleet", fleet), ...equals("rule", rule)].join(" AND ");
 

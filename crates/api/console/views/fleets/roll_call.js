@@ -6,7 +6,7 @@ import { usePages } from "../../api/paging.js";
 import { ONCE, useLoad, useQuery } from "../../api/polling.js";
 import { navigate } from "../../router.js";
 import { ago, disconnectReason, NONE, number, plural, time, words } from "../../ui/format.js";
-import { badge, Button, Card, clientLink, Empty, ErrorNotice, Notice, Page, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, clientLink, Empty, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 import { stateBar } from "../../ui/state_bar.js";
 import { pagedTable, table } from "../../ui/table.js";
@@ -90,17 +90,19 @@ function Result({ roster, selection }) {
     return { items: found.missing, next: found.next };
   }, SCAN_MS);
 
-  // Old numbers must not pass for current ones.
-  if (pages.error) return html`<${ErrorNotice} error=${pages.error} />`;
-
   const exportButton = html`<${Button} onClick=${() => exportCsv(roster, selection)}>Export CSV<//>`;
   const empty = report?.devices === 0 ? "There are no devices." : "No device is missing.";
-  return html`
+  return whenLoaded(pages, () => html`
     ${report && summaryCard(report)}
     <${Card} title="Missing devices" id="missing" actions=${exportButton}>
-      ${pagedTable(pages, { label: "Missing devices", empty, key: ({ client_id }) => client_id, columns: COLUMNS })}
+      ${
+        pagedTable(
+          { ...pages, error: undefined },
+          { label: "Missing devices", empty, key: ({ client_id }) => client_id, columns: COLUMNS },
+        )
+      }
     <//>
-    ${report && report.never_connected_users > 0 && userCard(report)}`;
+    ${report && report.never_connected_users > 0 && userCard(report)}`);
 }
 
 /** @type {(error: Api.SheetError) => string} */
@@ -150,7 +152,7 @@ function SheetResult({ file }) {
  * @param {Pick<Route, "name" | "params">} route
  */
 export function RollCall({ name, params }) {
-  const fleets = useQuery("fleets").data?.items ?? [];
+  const fleets = useQuery("fleets").last?.items ?? [];
   const [sheet, setSheet] = useState(/** @type {{ file: File, serial: number } | null} */ (null));
 
   const chooseSheet = (/** @type {any} */ event) => {

@@ -1,8 +1,8 @@
 // The alert rules of a fleet.
 
 import { request, segment } from "../../api/http.js";
-import { useLoad, useQuery } from "../../api/polling.js";
-import { isLimitedToFleets } from "../../api/session.js";
+import { can } from "../../api/permissions.js";
+import { useQuery, useQueryIf } from "../../api/polling.js";
 import { href } from "../../router.js";
 import { DeleteButton } from "../../ui/dialog.js";
 import { duration, NONE } from "../../ui/format.js";
@@ -53,10 +53,7 @@ function condition({ kind, for_s, window_s, disconnects, below_percent, group, g
 /** @param {{ fleet: string, totals?: Api.AlertTotals[] }} props */
 export function AlertRules({ fleet, totals }) {
   const loaded = useQuery("alert-rules");
-  const webhooks = useLoad(
-    "alert-webhooks",
-    async (signal) => (isLimitedToFleets() ? null : request("alert-webhooks", { signal })),
-  ).data?.webhooks;
+  const webhooks = useQueryIf(can("read"), "alert-webhooks").last?.webhooks;
   const webhookOf = (/** @type {string} */ name) => webhooks?.find(({ rule }) => rule === name);
   return html`
     <${Card} title="Alert rules" id="alert-rules" actions=${html`<${Button} needs="admin" onClick=${() =>

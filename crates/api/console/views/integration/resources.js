@@ -1,8 +1,8 @@
 // The kinds of resources that have no page of their own.
 
 import { segment } from "../../api/http.js";
-import { ONCE, useQuery } from "../../api/polling.js";
-import { can } from "../../api/session.js";
+import { hasRole } from "../../api/permissions.js";
+import { useQuery } from "../../api/polling.js";
 import { DeleteButton } from "../../ui/dialog.js";
 import { capitalize } from "../../ui/format.js";
 import { Button, Card, code, Page, whenLoaded } from "../../ui/parts.js";
@@ -38,7 +38,7 @@ function summary(resource) {
 /** @param {Api.ResourceKindInfo & { kind: ResourcePath }} props */
 function Kind({ kind, singular, description, write_role, count, count_max }) {
   /** @type {Loaded<{ items: ResponseOf<ResourcePath>["items"][number][] }>} */
-  const loaded = useQuery(kind, ONCE);
+  const loaded = useQuery(kind);
   const create = html`<${Button} needs=${write_role} disabled=${count >= count_max} onClick=${() =>
     editResource(kind)}>Create ${singular}<//>`;
   const effect = kind === "history"
@@ -70,9 +70,9 @@ function Kind({ kind, singular, description, write_role, count, count_max }) {
 }
 
 export function Resources() {
-  const loaded = useQuery("resource-kinds", ONCE);
+  const loaded = useQuery("resource-kinds");
   const shown = (/** @type {Api.ResourceKindInfo} */ { kind, read_role }) =>
-    !WITH_OWN_PAGE.includes(kind) && kind !== INTERNAL_KIND && can(read_role);
+    !WITH_OWN_PAGE.includes(kind) && kind !== INTERNAL_KIND && hasRole(read_role);
   return html`
     <${Page} title="Other resources">${
       whenLoaded(

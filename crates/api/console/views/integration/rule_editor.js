@@ -1,6 +1,7 @@
 // Edits a rule, next to a panel that runs its statement on a sample message.
 
 import { ApiError, CREATE_ONLY, readForUpdate, request, segment } from "../../api/http.js";
+import { can } from "../../api/permissions.js";
 import { ONCE, useLoad, useQuery } from "../../api/polling.js";
 import { href, navigate } from "../../router.js";
 import { indentJson } from "../../ui/bytes.js";
@@ -77,14 +78,14 @@ function Editor({ existing, stored }) {
   const [values, setValues] = useState(stored.value);
   // The ETag must stay that of the version which the form started from.
   const [headers] = useState(stored.headers);
-  const { data: sinks } = useQuery("sinks");
+  const sinks = useQuery("sinks").last;
   const [checked, setChecked] = useState(/** @type {Check} */ (stored.value));
   const dialect = values.dialect || undefined;
   const isChecked = checked.sql === values.sql && checked.dialect === dialect;
   const shownWarnings = isChecked ? checked.warnings : undefined;
   const template = Object.keys(RULE_TEMPLATES).find((name) => RULE_TEMPLATES[name].sql === values.sql);
   useEffect(() => {
-    if (isChecked || !values.sql.trim()) return;
+    if (isChecked || !values.sql.trim() || !can("viewer")) return;
     const controller = new AbortController();
     // If the request fails, Save repeats it and reports the failure.
     const timer = setTimeout(
@@ -151,7 +152,7 @@ function Editor({ existing, stored }) {
           <${SubmitRow} ...${form} label=${shownWarnings?.length ? "Save with warnings" : "Save"} needs="admin" />
         </form>
       <//>
-      <${TestPanel} sql=${values.sql} dialect=${dialect} />
+      ${can("viewer") && html`<${TestPanel} sql=${values.sql} dialect=${dialect} />`}
     </div>`;
 }
 

@@ -24,10 +24,10 @@ export function Rules() {
   const webhooks = useQuery("alert-webhooks");
   /** @type {(rule: Api.Rule) => Html} */
   const statement = ({ name, sql, dialect }) => {
-    if (!webhooks.data && !webhooks.error) return null;
+    if (!webhooks.last && !webhooks.error) return null;
 
     // A webhook with a problem may no longer do what the summary says.
-    const webhook = webhooks.data?.webhooks.find(({ rule, problem }) => rule === name && !problem);
+    const webhook = webhooks.last?.webhooks.find(({ rule, problem }) => rule === name && !problem);
     if (webhook) return webhookSummary(webhook);
     return [dialect && badge("plain", dialect), " ", html`<code>${highlightSql(sql, dialect)}</code>`];
   };
@@ -45,7 +45,7 @@ export function Rules() {
   return html`
     <${Page} title="Rules" intro="A rule selects messages and events with SQL, and sends them to sinks. Each node counts from its last start." actions=${create}>
       <${Card}>
-        <${ErrorNotice} error=${counters.error} />
+        <${ErrorNotice} error=${loaded.data && counters.error} />
         ${unansweredNotice(counters.data?.unanswered)}
         ${
           whenLoaded(loaded, ({ items }) => table(items, {

@@ -29,8 +29,8 @@ const FILTERS = [
 
 /** @param {Route} route */
 export function History({ params }) {
-  const settings = useQuery("history", ONCE);
-  const setting = settings.data?.items[0];
+  const settings = useQuery("history");
+  const setting = settings.last?.items[0];
   const { topic, client_id, where } = params;
   // All pages of one search use the same start time.
   const from = useRef(0);
@@ -53,7 +53,7 @@ export function History({ params }) {
   const configure = html`<${Button} needs="admin" onClick=${() => editResource("history", setting?.name)}>${
     setting ? "Settings" : "Turn on"
   }<//>`;
-  const intro = setting && `Newest first. Recorded topics: ${setting.filters?.join(", ") || "none"}`;
+  const intro = settings.data && setting && `Newest first. Recorded topics: ${setting.filters?.join(", ") || "none"}`;
   return html`
     <${Page} title="Message history" intro=${intro} actions=${settings.data && configure}>
       <${Card}>

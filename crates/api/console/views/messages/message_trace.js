@@ -16,7 +16,7 @@ const TONES = { acknowledged: "good", sent: "good", dropped: "bad", refused: "ba
 /** @param {Route} route */
 export function MessageTrace({ name: id, params }) {
   const loaded = useQuery(`messages/${segment(id)}/trace${query({ client_id: params.client_id })}`, ONCE);
-  const message = loaded.data?.message;
+  const message = loaded.last?.message;
   return html`
     <${Page} title="Message trace" parent=${["history", "Message history"]} intro=${code(id)}>
       <${Card} title="Recipients">

@@ -100,7 +100,7 @@ export function PublishForm() {
         }</div>
         ${fields([{ name: "payload", label: "Payload", type: "textarea", rows: 4 }])}
         <details><summary>MQTT 5 properties</summary><div class="stack">${fields(PROPERTIES)}</div></details>
-        <${SubmitRow} ...${form} label="Publish" needs="operator"><span class="soft" role="status">${result}</span><//>
+        <${SubmitRow} ...${form} label="Publish" needs="publish"><span class="soft" role="status">${result}</span><//>
       </form>
     <//>`;
 }

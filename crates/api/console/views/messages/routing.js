@@ -2,7 +2,7 @@
 
 import { useQuery } from "../../api/polling.js";
 import { number, words } from "../../ui/format.js";
-import { Card, clientLink, code, ErrorNotice, facts, Notice, unansweredNotice } from "../../ui/parts.js";
+import { Card, clientLink, code, facts, Notice, unansweredNotice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 
@@ -32,45 +32,46 @@ const examples = (entry) =>
   );
 
 export function RoutingCard() {
-  const { data, error } = useQuery("routing", INTERVAL_MS);
-  if (!data?.pattern_routes) return null;
+  const loaded = useQuery("routing", INTERVAL_MS);
+  if (!loaded.last?.pattern_routes) return null;
+
+  return html`<${Card} title="Subscriptions sent to all nodes" id="routing">${whenLoaded(loaded, report)}<//>`;
+}
+
+/** @param {ResponseOf<"routing">} data */
+function report(data) {
   const warn = data.broadcast_filters >= Math.max(WARNING_FILTERS_MIN, data.folded * WARNING_RATIO_MIN);
   return html`
-    <${Card} title="Subscriptions sent to all nodes" id="routing">
-      <${ErrorNotice} error=${error} stale />
-      ${unansweredNotice(data.unanswered)}
-      ${
-        warn && html`
-        <${Notice} tone="warn">
-          <div>Every node stores and acknowledges ${
-            number(data.broadcast_filters)
-          } filters, so subscribing costs more with each added node.</div>
-          <div>Make the client id the only level that differs between devices, as in ${
-            code("devices/CLIENT_ID/#")
-          }.</div>
-        <//>`
-      }
-      ${
-        facts([
-          ["Filters sent to all nodes", number(data.broadcast_filters)],
-          ["Subscriptions folded into patterns", number(data.folded)],
-          [
-            "In persistent sessions",
-            `${number(data.inbox_broadcast)} sent to all nodes, ${number(data.inbox_folded)} folded`,
-          ],
-        ])
-      }
-      ${
-        table(data.broadcast, {
-          label: "Reasons",
-          empty: "No connected client has such a subscription.",
-          key: (entry) => entry.reason,
-          columns: [
-            ["Reason", (entry) => REASONS[entry.reason] ?? words(entry.reason)],
-            ["Examples", examples, "wide"],
-            ["Subscriptions", (entry) => number(entry.subscriptions), "number"],
-          ],
-        })
-      }
-    <//>`;
+    ${unansweredNotice(data.unanswered)}
+    ${
+      warn && html`
+      <${Notice} tone="warn">
+        <div>Every node stores and acknowledges ${
+          number(data.broadcast_filters)
+        } filters, so subscribing costs more with each added node.</div>
+        <div>Make the client id the only level that differs between devices, as in ${code("devices/CLIENT_ID/#")}.</div>
+      <//>`
+    }
+    ${
+      facts([
+        ["Filters sent to all nodes", number(data.broadcast_filters)],
+        ["Subscriptions folded into patterns", number(data.folded)],
+        [
+          "In persistent sessions",
+          `${number(data.inbox_broadcast)} sent to all nodes, ${number(data.inbox_folded)} folded`,
+        ],
+      ])
+    }
+    ${
+      table(data.broadcast, {
+        label: "Reasons",
+        empty: "No connected client has such a subscription.",
+        key: (entry) => entry.reason,
+        columns: [
+          ["Reason", (entry) => REASONS[entry.reason] ?? words(entry.reason)],
+          ["Examples", examples, "wide"],
+          ["Subscriptions", (entry) => number(entry.subscriptions), "number"],
+        ],
+      })
+    }`;
 }

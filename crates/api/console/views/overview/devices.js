@@ -1,6 +1,7 @@
 // The top of the overview: the devices of all fleets by state, or the first steps if there is no fleet.
 
 import { request } from "../../api/http.js";
+import { can } from "../../api/permissions.js";
 import { useLoad } from "../../api/polling.js";
 import { SEARCH_MS } from "../../api/search.js";
 import { href } from "../../router.js";
@@ -23,9 +24,8 @@ function alertNote(fleets, hasRules) {
   return muted > 0 ? `${where}, besides ${number(muted)} muted` : where;
 }
 
-/** @param {{ counts: Loaded<Api.FleetCountList>, rules?: Api.AlertRule[] }} props */
-export function DeviceTotals({ counts, rules }) {
-  const fleets = counts.data?.fleets ?? [];
+/** @param {{ fleets: Api.FleetCounts[], isCurrent: boolean, rules?: Api.AlertRule[] }} props */
+export function DeviceTotals({ fleets, isCurrent, rules }) {
   // Only the cluster can tell which devices are in several fleets. The counters of a single fleet need no scan.
   const union = useLoad(
     fleets.length > 1 ? fleets.map(({ fleet }) => fleet).join() : null,
@@ -34,8 +34,8 @@ export function DeviceTotals({ counts, rules }) {
   );
   const single = fleets.length === 1 ? { ...fleets[0], fleets: [fleets[0].fleet] } : undefined;
   // Old numbers must not pass for current ones.
-  const totals = counts.error || union.error ? undefined : single ?? union.data;
-  const alerts = counts.error ? undefined : unmutedAlerts(fleets);
+  const totals = isCurrent ? single ?? union.data : undefined;
+  const alerts = isCurrent ? unmutedAlerts(fleets) : undefined;
 
   const link = single ? rollCallHref(single.fleet) : href("fleets");
   /** @type {(state: "online" | "offline" | "never_connected", label: string, tone: Tone) => Figure} */
@@ -53,7 +53,7 @@ export function DeviceTotals({ counts, rules }) {
 
   return html`
     <section id="totals" class="stack" aria-label="Devices">
-      ${!counts.error && html`<${ErrorNotice} error=${union.error} />`}
+      ${isCurrent && html`<${ErrorNotice} error=${union.error} />`}
       ${
         figures([
           figure("online", "Online", "good"),
@@ -82,7 +82,10 @@ export function FirstSteps() {
         <h2>See which devices are missing</h2>
         <p class="soft">Rollcall counts the devices of each fleet, and this cluster has no fleet yet.</p>
         <div class="row">
-          <a class="button primary" href=${href("devices", "import")}>${icon("upload")}Import devices</a>
+          ${
+            can("admin")
+            && html`<a class="button primary" href=${href("devices", "import")}>${icon("upload")}Import devices</a>`
+          }
           <${Button} needs="admin" onClick=${() => editFleet()}>Create fleet<//>
         </div>
       </div>

@@ -1,6 +1,7 @@
 // The sites of one fleet with the lowest online share. Any other label can take the place of the site.
 
 import { query, request, segment } from "../../api/http.js";
+import { can } from "../../api/permissions.js";
 import { useLoad, useQuery } from "../../api/polling.js";
 import { href, setParams } from "../../router.js";
 import { capitalize, number } from "../../ui/format.js";
@@ -10,23 +11,19 @@ import { shareCell } from "../../ui/state_bar.js";
 import { table } from "../../ui/table.js";
 import { chooseLabel } from "../fleets/label_counts.js";
 import { WORST_SHOWN } from "../fleets/list.js";
-import { rollCallHref } from "../fleets/roll_call_source.js";
-
-/** Both loads scan the fleet. */
-const COUNTS_MS = 15_000;
-const LABELS_MS = 60_000;
+import { rollCallHref, SCAN_MS } from "../fleets/roll_call_source.js";
 
 /** @param {{ fleets: Api.FleetCounts[], params: Route["params"] }} props */
 export function WorstSites({ fleets, params }) {
   const largest = fleets.reduce((one, other) => (other.devices > one.devices ? other : one));
   const { fleet } = fleets.find((one) => one.fleet === params.fleet) ?? largest;
-  const labels = useQuery(`fleets/${segment(fleet)}/labels`, LABELS_MS);
-  const names = labels.data?.labels ?? [];
+  const labels = useQuery(`fleets/${segment(fleet)}/labels`, SCAN_MS);
+  const names = labels.last?.labels ?? [];
   const label = chooseLabel(names, params.by);
   const counts = useLoad(
     label === undefined ? null : JSON.stringify([fleet, label]),
     (signal) => request(`fleets/${segment(fleet)}/label-counts${query({ label, limit: WORST_SHOWN })}`, { signal }),
-    COUNTS_MS,
+    SCAN_MS,
   );
 
   /** @type {(title: string, param: string, options: string[], value?: string) => Html} */
@@ -41,10 +38,8 @@ export function WorstSites({ fleets, params }) {
     choice("Label", "by", names, label),
   ];
 
-  const noLabels = html`
-    <${Empty}>The devices of ${fleet} have no labels. <a href=${
-      href("devices", "import")
-    }>Import a sheet</a> with a column such as “site”.<//>`;
+  const importHint = html` <a href=${href("devices", "import")}>Import a sheet</a> with a column such as “site”.`;
+  const noLabels = html`<${Empty}>The devices of ${fleet} have no labels.${can("admin") && importHint}<//>`;
   const rows = whenLoaded(counts, ({ values }) => table(values.filter(({ value }) => value), {
     label: "Worst sites",
     empty: `No device of ${fleet} has this label.`,
