@@ -1,11 +1,15 @@
-// The search in the header. It suggests devices, fleets and pages, and Enter alone opens the client id as typed.
+// The search in the header. It suggests devices, fleets and pages, and Enter alone opens the typed client id.
 
-import { query, request } from "./api/http.js";
+import { findDevices, similarDeviceIds } from "./api/devices.js";
+import { describe, request } from "./api/http.js";
 import { can } from "./api/permissions.js";
-import { ONCE, useLoad } from "./api/polling.js";
+import { useLoad } from "./api/polling.js";
+import { contains, SEARCH_MS } from "./api/search.js";
 import { href, navigate } from "./router.js";
 import { TYPING_PAUSE_MS } from "./ui/form.js";
+import { words } from "./ui/format.js";
 import { icon } from "./ui/icons.js";
+import { nearest } from "./ui/nearest.js";
 import { html, useEffect, useRef, useState } from "./ui/preact.js";
 import { viewHref } from "./views.js";
 
@@ -15,40 +19,44 @@ const PAGES_MAX = 3;
 
 /** @typedef {{ text: string, note: string, icon: import("./ui/icons.js").IconName, target: string }} Suggestion */
 
-/** @type {(name: string, text: string) => boolean} */
-const contains = (name, text) => name.toLowerCase().includes(text.toLowerCase());
+/** @type {(id: string, note: string) => Suggestion} */
+const device = (id, note) => ({ text: id, note, icon: "device", target: href("clients", id) });
 
-/**
- * A source that fails or that the user may not read adds nothing.
- * @type {(text: string, signal: AbortSignal) => Promise<Suggestion[]>}
- */
+/** @type {(name: string, note: string) => Suggestion} */
+const fleet = (name, note) => ({ text: name, note, icon: "fleets", target: href("fleets", name) });
+
+/** @type {(text: string, signal: AbortSignal) => Promise<{ matches: Suggestion[], similar?: Suggestion }>} */
 async function findInCluster(text, signal) {
-  const byPrefix = query({ prefix: text, limit: DEVICES_MAX });
-  const isLimited = !can("read");
-  const [clients, identities, fleets] = await Promise.all([
-    request(isLimited ? `clients${byPrefix}` : `search/clients${query({ text, limit: DEVICES_MAX })}`, { signal })
-      .then((page) => page.clients, () => []),
-    isLimited
-      ? []
-      : request(`device-identities${byPrefix}`, { signal }).then((page) => page.device_identities, () => []),
-    request("fleets", { signal }).then((list) => list.items, () => []),
+  if (!can("status")) return { matches: [] };
+
+  const [{ devices, hasMore }, { items }] = await Promise.all([
+    findDevices(text, DEVICES_MAX, signal),
+    request("fleets", { signal }),
   ]);
+  const fleets = items.map(({ name }) => name);
 
-  // A device that never connected has only an identity.
-  const notes = new Map(clients.map(({ client_id, online }) => [client_id, online ? "Online" : "Offline"]));
-  for (const { client_id } of identities) {
-    if (!notes.has(client_id)) notes.set(client_id, "Device");
+  const matches = devices.map(({ id, state }) => device(id, words(state)));
+  if (hasMore && can("read")) {
+    matches.push({ text: "All matching devices", note: "", icon: "search", target: href("clients", "", { text }) });
   }
+  matches.push(
+    ...fleets.filter((name) => contains(name, text)).slice(0, FLEETS_MAX).map((name) => fleet(name, "Fleet")),
+  );
+  if (matches.length > 0) return { matches };
 
-  /** @type {Suggestion[]} */
-  const found = [];
-  for (const [id, note] of [...notes].slice(0, DEVICES_MAX)) {
-    found.push({ text: id, note, icon: "device", target: href("clients", id) });
-  }
-  for (const { name } of fleets.filter((fleet) => contains(fleet.name, text)).slice(0, FLEETS_MAX)) {
-    found.push({ text: name, note: "Fleet", icon: "fleets", target: href("fleets", name) });
-  }
-  return found;
+  const similar = nearest(text, [...fleets, ...(await similarDeviceIds(text, signal))]);
+  if (similar === undefined) return { matches };
+  return {
+    matches,
+    similar: fleets.includes(similar) ? fleet(similar, "Similar fleet") : device(similar, "Similar id"),
+  };
+}
+
+/** @type {(found: Loaded<unknown>, hasMatches: boolean) => string} */
+function searchStatus({ data, last, error }, hasMatches) {
+  if (error) return `Devices and fleets cannot be searched. ${describe(error)}`;
+  if (!data) return last ? "Devices and fleets cannot be searched at the moment." : "Searching…";
+  return hasMatches ? "" : "No match was found.";
 }
 
 /** @type {(text: string, sections: import("./views.js").Section[]) => Suggestion[]} */
@@ -63,7 +71,9 @@ function findPages(text, sections) {
 /** @param {{ sections: import("./views.js").Section[] }} props */
 export function SearchBox({ sections }) {
   const input = useRef(/** @type {HTMLElement | null} */ (null));
-  const [text, setText] = useState("");
+  const [typed, setTyped] = useState("");
+  // A pasted id often has a space at one end.
+  const text = typed.trim();
   const [settledText, setSettledText] = useState("");
   const [isOpen, setOpen] = useState(false);
   // The choice is kept by its target, because suggestions that arrive later move the others.
@@ -86,12 +96,15 @@ export function SearchBox({ sections }) {
   }, []);
 
   const isSettled = text !== "" && text === settledText;
-  const found = useLoad(isSettled ? text : null, (signal) => findInCluster(text, signal), ONCE).data ?? [];
-  const suggestions = isOpen && text ? [...found, ...findPages(text, sections)] : [];
+  const found = useLoad(isSettled && isOpen ? text : null, (signal) => findInCluster(text, signal), SEARCH_MS);
+  const isShown = isOpen && text !== "";
+  const matches = isShown ? [...found.data?.matches ?? [], ...findPages(text, sections)] : [];
+  const suggestions = matches.length === 0 && found.data?.similar ? [found.data.similar] : matches;
+  const status = isShown && searchStatus(found, matches.length > 0);
   const position = suggestions.findIndex(({ target }) => target === chosen);
 
   const type = (/** @type {string} */ value) => {
-    setText(value);
+    setTyped(value);
     setChosen("");
     setOpen(true);
   };
@@ -125,13 +138,15 @@ export function SearchBox({ sections }) {
     <form class="search" role="search" aria-label="Console" onSubmit=${submit}>
       ${icon("search")}
       <input id="find-client" ref=${input} role="combobox" aria-label="Search devices, fleets and pages"
-        aria-autocomplete="list" aria-controls="suggestions" aria-expanded=${options.length > 0}
+        aria-autocomplete="list" aria-controls="suggestion-list" aria-expanded=${options.length > 0}
         aria-activedescendant=${position < 0 ? undefined : `suggestion-${position}`}
         placeholder="Search devices, fleets and pages" autocomplete="off" autocapitalize="none" spellcheck=${false}
-        value=${text} onInput=${(event) => type(event.target.value)} onKeyDown=${onKeyDown}
+        value=${typed} onInput=${(event) => type(event.target.value)} onKeyDown=${onKeyDown}
         onFocus=${() => setOpen(true)} onBlur=${() => setOpen(false)} />
       <kbd aria-hidden="true">/</kbd>
-      <ul id="suggestions" class="popup" role="listbox" aria-label="Suggestions" hidden=${options.length === 0}
-        onMouseDown=${keepFocus}>${options}</ul>
+      <div id="suggestions" class="popup" hidden=${!isShown} onMouseDown=${keepFocus}>
+        <p class="soft" role="status">${status}</p>
+        <ul id="suggestion-list" role="listbox" aria-label="Suggestions" hidden=${options.length === 0}>${options}</ul>
+      </div>
     </form>`;
 }

@@ -192,6 +192,7 @@ export function describe(error) {
   if (error instanceof ApiError && error.code === "precondition_failed") {
     return "The name is already in use, or the object was changed after you opened it. Nothing was saved.";
   }
+  if (error instanceof DOMException && error.name === "AbortError") return "The action was stopped before it finished.";
   const text = error instanceof Error ? error.message : String(error);
   return /[.!?]$/.test(text) ? text : `${text}.`;
 }

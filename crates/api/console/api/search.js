@@ -5,6 +5,9 @@ import { setParams } from "../router.js";
 /** Each load of a search reads every record, so it repeats less often than other loads. */
 export const SEARCH_MS = 10_000;
 
+/** @type {(name: string, text: string) => boolean} */
+export const contains = (name, text) => name.toLowerCase().includes(text.toLowerCase());
+
 /**
  * Keeps the order of a list in the URL.
  * @param {Values} params

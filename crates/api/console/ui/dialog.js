@@ -1,7 +1,7 @@
 // Modal dialogs: forms, confirmations and read-only details. One is open at a time.
 
 import { ApiError, query, reload, request } from "../api/http.js";
-import { route } from "../router.js";
+import { navigate, route } from "../router.js";
 import { Fields } from "./fields.js";
 import { DeletionFindings, findingNotices, forGrowingBacklog, hasDryRun } from "./findings.js";
 import { SubmitRow, useSubmit } from "./form.js";
@@ -100,6 +100,8 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
     const dialog = current.value;
     const confirmation = await submit(values, (planned ?? reviewed)?.confirm).catch((error) => {
       if (error instanceof ApiError && error.code === "plan_changed") setReviewed(null);
+      // A change that failed may be partly made, or may have failed because the page was out of date.
+      reload();
       throw error;
     });
 
@@ -135,10 +137,10 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
 }
 
 /**
- * A button that deletes an object after a confirmation.
- * @param {{ path: ApiPath, what: string, effect: Html, needs?: Permission, label?: string, done?: string }} props
+ * A button that deletes an object after a confirmation, and opens the view `then`.
+ * @param {{ path: ApiPath, what: string, effect: Html, needs?: Permission, label?: string, done?: string, then?: string }} props
  */
-export function DeleteButton({ path, what, effect, needs = "admin", label = "Delete", done = "Deleted" }) {
+export function DeleteButton({ path, what, effect, needs = "admin", label = "Delete", done = "Deleted", then }) {
   // Only a loss that the dialog has shown counts as confirmed.
   let confirmation = "";
   /** @param {Api.DryRun} plan */
@@ -148,6 +150,7 @@ export function DeleteButton({ path, what, effect, needs = "admin", label = "Del
 
   const submit = async () => {
     await request(/** @type {ApiPath} */ (path + confirmation), { method: "DELETE" });
+    if (then) navigate(then);
     return `${done} ${what}.`;
   };
   const footer = () => hasDryRun(path) && html`<${DeletionFindings} path=${path} onShown=${onShown} />`;

@@ -40,12 +40,28 @@ export function Fields({ fields, values, onChange }) {
 const optionsOf = (field) =>
   (field.options ?? []).map((option) => (typeof option === "string" ? [option, option] : option));
 
+/**
+ * The browser cannot report an invalid field in a closed section, and would ignore the submit without a message.
+ * @param {Event} event
+ */
+function reveal({ target }) {
+  const section = /** @type {Element} */ (target).closest("details");
+  if (section) section.open = true;
+}
+
 /** @param {{ field: Field, value: any, set: (value: unknown) => void }} props */
 function Control({ field, value, set }) {
   const id = useId();
   const { name, label, type = "text", required, disabled, placeholder } = field;
   const hint = field.hint && html`<small id="${id}-hint">${field.hint}</small>`;
-  const common = { id, name, required, disabled, "aria-describedby": hint ? `${id}-hint` : undefined };
+  const common = {
+    id,
+    name,
+    required,
+    disabled,
+    "aria-describedby": hint ? `${id}-hint` : undefined,
+    onInvalid: reveal,
+  };
   if (type === "checkbox") {
     return html`
       <div class="field toggle">
@@ -102,7 +118,7 @@ function Control({ field, value, set }) {
       ${control}
       ${
         type === "pem"
-        && html`<input type="file" aria-label="${label}: read from a file" onChange=${(event) =>
+        && html`<input type="file" aria-label="${label}: read from a file" onInvalid=${reveal} onChange=${(event) =>
           readPem(event.target, set)} />`
       }
       ${hint}

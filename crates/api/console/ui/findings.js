@@ -1,7 +1,7 @@
 // Shows what the node reports about a change: what it opens, cuts off or deletes, and what does not match.
 
 import { describe, dryRun, lastFindings } from "../api/http.js";
-import { number } from "./format.js";
+import { plural } from "./format.js";
 import { Notice } from "./parts.js";
 import { html, useEffect, useLayoutEffect, useState } from "./preact.js";
 import { useStore } from "./store.js";
@@ -19,13 +19,18 @@ export const forGrowingBacklog = (confirm) => confirm?.replace(/records_discarde
 
 /** @param {Api.ChangeFinding[]} findings */
 export function findingNotices(findings) {
-  const notices = findings.slice(0, LISTED_MAX).map(({ severity, section, name, field, message }) => html`
+  const notices = findings.map(({ severity, section, name, field, message }) => html`
     <${Notice} tone=${severity === "note" ? "plain" : "warn"}>${
       [name ? `${section}.${name}` : section, field, message].filter(Boolean).join(": ")
     }<//>`
   );
+  const further = notices.splice(LISTED_MAX);
+
   return html`${notices}${
-    findings.length > LISTED_MAX && html`<p class="soft">Further findings: ${number(findings.length - LISTED_MAX)}.</p>`
+    further.length > 0
+    && html`<details><summary>${
+      plural(further.length, "further finding")
+    }</summary><div class="stack">${further}</div></details>`
   }`;
 }
 

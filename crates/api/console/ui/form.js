@@ -1,10 +1,11 @@
 // Forms: one that submits to the API and shows its error, and one that filters a list.
 
-import { reload } from "../api/http.js";
+import { describe, reload } from "../api/http.js";
 import { route, setParams } from "../router.js";
 import { Fields } from "./fields.js";
 import { Button, ErrorNotice } from "./parts.js";
 import { html, useLayoutEffect, useRef, useState } from "./preact.js";
+import { toast } from "./toast.js";
 
 /** A filter or a check runs once typing has paused for this long. */
 export const TYPING_PAUSE_MS = 300;
@@ -15,15 +16,21 @@ export const TYPING_PAUSE_MS = 300;
  */
 export function useSubmit(action) {
   const [state, setState] = useState(/** @type {{ busy?: boolean, error?: unknown }} */ ({}));
+  const isMounted = useRef(true);
+  useLayoutEffect(() => () => void (isMounted.current = false), []);
+
   const submit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     if (state.busy) return;
+
     setState({ busy: true });
     try {
       await action();
       setState({});
     } catch (error) {
-      setState({ error });
+      // The user may have closed the dialog or left the page while the request was in flight.
+      if (isMounted.current) setState({ error });
+      else toast(describe(error), "bad");
     }
   };
   return { ...state, submit };
@@ -46,8 +53,11 @@ export function Filters({ fields, params, button }) {
   // The cleanup of a plain effect runs a frame later, when the timer could change the next view's parameters.
   useLayoutEffect(() => () => clearTimeout(timer.current), []);
   // Other controls, such as a table's header, have parameters of their own.
-  const apply = (/** @type {Values} */ next) =>
-    setParams({ ...route.value.params, ...Object.fromEntries(fields.map(({ name }) => [name, next[name]])) });
+  const apply = (/** @type {Values} */ next) => {
+    // Pasted text often has a space at one end.
+    const own = fields.map(({ name }) => [name, next[name]?.trim()]);
+    setParams({ ...route.value.params, ...Object.fromEntries(own) });
+  };
   const change = (/** @type {Values} */ next) => {
     setValues(next);
     clearTimeout(timer.current);

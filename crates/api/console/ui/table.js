@@ -97,6 +97,16 @@ function onePage(rows, { label, empty, key, columns, sorting }, first = 0) {
     </table></div>`;
 }
 
+/**
+ * Ends a list that was cut. Without `onContinue`, the node returns no more.
+ * @param {{ onContinue?: (() => void) | false, children: Html }} props
+ */
+export const CutList = ({ onContinue, children }) => html`
+  <div class="row spread cut">
+    <p class="soft">${children}</p>
+    ${onContinue && html`<button type="button" onClick=${onContinue}>Show more</button>`}
+  </div>`;
+
 /** The column that was last sorted by. The table is rebuilt when the new rows arrive, and its button gets the focus back. */
 let pendingFocus = "";
 

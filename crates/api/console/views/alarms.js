@@ -4,6 +4,7 @@ import { useList } from "../api/paging.js";
 import { useQuery } from "../api/polling.js";
 import { Filters } from "../ui/form.js";
 import { ago, duration, time, words } from "../ui/format.js";
+import { noMatch, valuesOf } from "../ui/no_match.js";
 import { badge, Card, code, Page, unansweredNotice, whenLoaded } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { pagedTable, table } from "../ui/table.js";
@@ -67,7 +68,9 @@ export function Alarms({ params }) {
         ${
           pagedTable(pages, {
             label: "Alarm history",
-            empty: params.search ? "No alarm matches." : "No alarms in the last 30 days.",
+            empty: params.search
+              ? noMatch("No alarm matches.", { search: valuesOf("alarms/history", "alarms", "name") })
+              : "No alarms in the last 30 days.",
             columns: [
               ["Started", ({ since }) => time(since), "nowrap"],
               ...ALARM_COLUMNS,

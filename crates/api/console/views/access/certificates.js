@@ -6,9 +6,10 @@ import { useQuery } from "../../api/polling.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
 import { date, words } from "../../ui/format.js";
-import { badge, Button, Card, clientLink, code, Page, whenLoaded } from "../../ui/parts.js";
+import { Button, Card, clientLink, code, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable, table } from "../../ui/table.js";
+import { certificateState } from "./certificate_state.js";
 import { RevocationLists } from "./revocation_lists.js";
 
 /**
@@ -65,9 +66,10 @@ function registerButton({ path, noun, extra }) {
 
 /**
  * @param {Kind} kind
+ * @param {import("./certificate_state.js").Trust} trust
  * @returns {import("../../ui/table.js").Table<Registered>["columns"]}
  */
-function stateColumns({ path, noun, states, effect }) {
+function stateColumns({ path, noun, states, effect }, trust) {
   const edit = (/** @type {Registered} */ { id, common_name, state }) => showForm({
     title: `Edit ${noun} ${common_name}`,
     intro: `Any state but Active closes the connections that depend on this ${noun}.${
@@ -81,12 +83,8 @@ function stateColumns({ path, noun, states, effect }) {
       ),
   });
   return [
-    ["State", ({ state }) => badge(state === "ACTIVE" ? "good" : state === "REVOKED" ? "bad" : "plain", words(state))],
-    [
-      "Valid until",
-      ({ not_after }) => html`${date(not_after * 1000)} ${not_after * 1000 < Date.now() && badge("bad", "Expired")}`,
-      "nowrap",
-    ],
+    ["State", (one) => certificateState(one, trust)],
+    ["Valid until", ({ not_after }) => date(not_after * 1000), "nowrap"],
     [
       "Actions",
       (one) => html`
@@ -102,6 +100,8 @@ function stateColumns({ path, noun, states, effect }) {
 /** @param {Route} route */
 export function Certificates({ params }) {
   const authorities = useQuery("certificate-authorities");
+  const lists = useQuery("revocation-lists");
+  const trust = { authorities: authorities.data?.certificate_authorities, lists: lists.data?.revocation_lists };
   const pages = useList("certificates", {
     field: "certificates",
     params: { state: params.state, authority: params.authority },
@@ -109,7 +109,7 @@ export function Certificates({ params }) {
   const filters = [
     {
       name: "state",
-      label: "State",
+      label: "Stored state",
       type: "select",
       options: [["", "All"], ...stateOptions([...CERTIFICATE.states, "PENDING_ACTIVATION"])],
     },
@@ -134,13 +134,13 @@ export function Certificates({ params }) {
             columns: [
               ["Common name", (one) => one.common_name],
               ["SHA-256", ({ id }) => code(id)],
-              ...stateColumns(AUTHORITY),
+              ...stateColumns(AUTHORITY, trust),
             ],
           }))
         }
       <//>
-      <${RevocationLists} />
-      <${Card} title="Device certificates" actions=${registerButton(CERTIFICATE)}>
+      <${RevocationLists} lists=${lists} />
+      <${Card} title="Device certificates" id="certificates" actions=${registerButton(CERTIFICATE)}>
         <${Filters} fields=${filters} params=${params} />
         ${
           pagedTable(pages, {
@@ -151,7 +151,7 @@ export function Certificates({ params }) {
               ["Common name", (one) => one.common_name],
               ["Client id", (one) => clientLink(one.client_id)],
               ["Serial", (one) => code(one.serial)],
-              ...stateColumns(CERTIFICATE),
+              ...stateColumns(CERTIFICATE, trust),
             ],
           })
         }

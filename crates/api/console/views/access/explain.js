@@ -1,33 +1,56 @@
 // A dry run of authorization, which names the deciding rule.
 
-import { request } from "../../api/http.js";
+import { reload, request } from "../../api/http.js";
+import { useLoad } from "../../api/polling.js";
 import { Fields, QOS_FIELD } from "../../ui/fields.js";
-import { SubmitRow, useSubmit } from "../../ui/form.js";
+import { SubmitRow } from "../../ui/form.js";
 import { words } from "../../ui/format.js";
-import { badge, Card, code } from "../../ui/parts.js";
+import { badge, Card, code, whenLoaded } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 
 /** @type {[Api.Action, string][]} */
 export const ACTIONS = [["connect", "Connect"], ["pub", "Publish"], ["sub", "Subscribe"]];
 
+/** @type {(values: Values) => Api.GivenQuestion} */
+const toRequest = ({ action, username, client_id, ip, topic, qos, retain }) => ({
+  action,
+  username,
+  client_id: client_id || undefined,
+  ip: ip || undefined,
+  topic: action === "connect" ? undefined : topic,
+  qos: Number(qos),
+  retain,
+});
+
+/**
+ * The decision is refreshed, because a change of a policy, a user or a block rule can reverse it.
+ * @param {{ body: Api.GivenQuestion }} props
+ */
+function Decision({ body }) {
+  const loaded = useLoad(
+    JSON.stringify(body),
+    (signal) => request("policies/explain", { method: "POST", body, signal }),
+  );
+
+  return whenLoaded(loaded, ({ allowed, decided_by, rule, stored_user }) => html`
+    <p>
+      ${allowed ? badge("good", "Allowed") : badge("bad", "Denied")} Decided by: ${words(decided_by).toLowerCase()} ${
+        rule && code(rule)
+      }
+      ${body.username && !stored_user && " (no stored user has this name)"}
+    </p>`);
+}
+
 export function Explain() {
   const [values, setValues] = useState(/** @type {Values} */ ({ action: "pub", qos: "0" }));
-  const [result, setResult] = useState(/** @type {Api.Explained & { values: Values } | null} */ (null));
+  const [submitted, setSubmitted] = useState(/** @type {Values | null} */ (null));
   const connects = values.action === "connect";
-  const form = useSubmit(async () => {
-    const { action, username, client_id, ip, topic, qos, retain } = values;
-    /** @type {Api.GivenQuestion} */
-    const body = {
-      action,
-      username,
-      client_id: client_id || undefined,
-      ip: ip || undefined,
-      topic: connects ? undefined : topic,
-      qos: Number(qos),
-      retain,
-    };
-    setResult({ ...(await request("policies/explain", { method: "POST", body })), values });
-  });
+  const submit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    setSubmitted(values);
+    reload();
+  };
+
   /** @type {Field[]} */
   const fields = [
     { name: "username", label: "User" },
@@ -40,19 +63,10 @@ export function Explain() {
   ];
   return html`
     <${Card} title="Explain a decision" id="explain">
-      <form class="stack" onSubmit=${form.submit}>
+      <form class="stack" onSubmit=${submit}>
         <div class="inline"><${Fields} fields=${fields} values=${values} onChange=${setValues} /></div>
-        <${SubmitRow} ...${form} label="Explain">
-          <span role="status">
-            ${
-              result?.values === values && html`
-              ${result.allowed ? badge("good", "Allowed") : badge("bad", "Denied")} Decided by: ${
-                words(result.decided_by).toLowerCase()
-              } ${result.rule && code(result.rule)}
-              ${values.username && !result.stored_user && " (no stored user has this name)"}`
-            }
-          </span>
-        <//>
+        <${SubmitRow} label="Explain" />
       </form>
+      <div role="status" class="stack">${submitted === values && html`<${Decision} body=${toRequest(values)} />`}</div>
     <//>`;
 }

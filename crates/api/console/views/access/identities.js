@@ -1,10 +1,12 @@
 // Device identities: the properties and keys of each client id.
 
+import { similarDeviceIds } from "../../api/devices.js";
 import { CREATE_ONLY, dryRun, query, readForUpdate, request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
 import { DeleteButton, showDetails, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
 import { time } from "../../ui/format.js";
+import { noMatch } from "../../ui/no_match.js";
 import { badge, Button, Card, clientLink, code, Page } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
@@ -111,7 +113,7 @@ export function Identities({ params }) {
         ${
           pagedTable(pages, {
             label: "Device identities",
-            empty: "No identities match.",
+            empty: noMatch("No identities match.", { prefix: similarDeviceIds }),
             key: ({ client_id }) => client_id,
             columns: [
               ["Client id", ({ client_id }) => clientLink(client_id)],

@@ -1,6 +1,6 @@
 // The ordered list of access policies.
 
-import { CREATE_ONLY, readForUpdate, request, segment } from "../../api/http.js";
+import { CREATE_ONLY, readForUpdate, reload, request, segment } from "../../api/http.js";
 import { useQuery } from "../../api/polling.js";
 import { showForm } from "../../ui/dialog.js";
 import { splitLines } from "../../ui/fields.js";
@@ -95,14 +95,32 @@ async function edit(existing) {
   });
 }
 
-/** @type {(name: string, place: number) => Promise<void>} */
-async function move(name, place) {
+/**
+ * A position has its intended meaning only in the order that the user saw. The node accepts any position.
+ * @param {Api.Policy[]} shown
+ */
+async function checkOrder(shown) {
+  const names = (/** @type {Api.Policy[]} */ policies) => JSON.stringify(policies.map(({ name }) => name));
+  if (names((await request("policies")).policies) === names(shown)) return;
+
+  reload();
+  throw new Error("The list of policies has changed, so nothing was moved. Check the new order and try again.");
+}
+
+/** @type {(name: string, place: number, shown: Api.Policy[]) => Promise<void>} */
+async function move(name, place, shown) {
+  await checkOrder(shown);
+
   const preview = await dryRun({ move: name, place });
   showForm({
     title: `Move policy ${name}?`,
     intro: previewSummary(preview, name),
     label: "Move",
-    submit: () => putPlace(name, place, confirmation(preview)).then(() => `Moved policy ${name}.`),
+    async submit() {
+      await checkOrder(shown);
+      await putPlace(name, place, confirmation(preview));
+      return `Moved policy ${name} to position ${place}.`;
+    },
   });
 }
 
@@ -165,10 +183,10 @@ export function Policies() {
               ["Applies to", conditions],
               ["Actions", ({ name }, index) => html`
               <${Button} needs="admin" aria-label="Move ${name} up" disabled=${index === 0} onClick=${() =>
-                move(name, index - 1)}>↑<//>
+                move(name, index - 1, policies)}>↑<//>
               <${Button} needs="admin" aria-label="Move ${name} down" disabled=${
                 index === policies.length - 1
-              } onClick=${() => move(name, index + 1)}>↓<//>
+              } onClick=${() => move(name, index + 1, policies)}>↓<//>
               <${Button} needs="admin" aria-label="Edit policy ${name}" onClick=${() => edit(name)}>Edit<//>
               <${Button} needs="admin" kind="risky" aria-label="Delete policy ${name}" onClick=${() =>
                 remove(name)}>Delete<//>`, "actions"],

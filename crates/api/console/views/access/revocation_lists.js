@@ -2,7 +2,6 @@
 
 import { segment, send } from "../../api/http.js";
 import { readJson } from "../../api/json.js";
-import { useQuery } from "../../api/polling.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { findingNotices } from "../../ui/findings.js";
 import { date, number } from "../../ui/format.js";
@@ -44,8 +43,8 @@ const importList = () => showForm({
   },
 });
 
-export function RevocationLists() {
-  const lists = useQuery("revocation-lists");
+/** @param {{ lists: Loaded<Api.RevocationLists> }} props */
+export function RevocationLists({ lists }) {
   return html`
     <${Card} title="Revocation lists" actions=${html`<${Button} needs="admin" onClick=${importList}>Import list<//>`}>
       ${

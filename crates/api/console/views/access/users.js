@@ -11,10 +11,13 @@ import { href } from "../../router.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
 import { NONE, number, plural, time, words } from "../../ui/format.js";
+import { noMatch, valuesOf } from "../../ui/no_match.js";
 import { badge, Button, Card, Page, whenLoaded } from "../../ui/parts.js";
-import { html } from "../../ui/preact.js";
-import { pagedTable, table } from "../../ui/table.js";
+import { html, useState } from "../../ui/preact.js";
+import { CutList, pagedTable, table } from "../../ui/table.js";
 import { ClientIdRules } from "./client_id_rules.js";
+
+export const usernames = valuesOf("users", "users", "username");
 
 const PASSWORD_HINT = "At least 8 characters, and not a common word or the user name.";
 
@@ -130,9 +133,13 @@ async function edit(existing) {
 
 /** @param {{ username: string }} props */
 function OverlapUsage({ username }) {
-  return whenLoaded(useQuery(`users/${segment(username)}/previous-password`), (usage) => html`
+  const [after, setAfter] = useState("");
+  const loaded = useQuery(`users/${segment(username)}/previous-password${query({ after })}`);
+
+  return whenLoaded(loaded, (usage) => html`
     <p>It is valid until ${time(usage.ends_at)}. Open connections with it: ${number(usage.connections)}.</p>
-    <p>${usage.client_ids.join(", ")}${usage.next && ", …"}</p>
+    <p>${usage.client_ids.join(", ")}</p>
+    ${usage.next && html`<${CutList} onContinue=${() => setAfter(usage.next ?? "")}>More clients use it.<//>`}
     ${usage.missing_nodes.length > 0 && html`<p>No response from ${usage.missing_nodes.join(", ")}.</p>`}
     ${
       table(usage.logins, {
@@ -180,7 +187,7 @@ export function Users({ params }) {
         ${
           pagedTable(pages, {
             label: "Users",
-            empty: "No users match.",
+            empty: noMatch("No users match.", { search: usernames }),
             key: (user) => user.username,
             columns: [
               [

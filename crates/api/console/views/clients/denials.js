@@ -4,17 +4,20 @@ import { query } from "../../api/http.js";
 import { useQuery } from "../../api/polling.js";
 import { Filters } from "../../ui/form.js";
 import { NONE, number, time, words } from "../../ui/format.js";
+import { noMatch, valuesOf } from "../../ui/no_match.js";
 import { Card, clientLink, code, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
-import { html } from "../../ui/preact.js";
-import { table } from "../../ui/table.js";
+import { html, useState } from "../../ui/preact.js";
+import { CutList, table } from "../../ui/table.js";
 
-const DENIALS_MAX = 200;
+const FIRST_DENIALS = 200;
+/** The node returns no more than this, and has no cursor. */
+const DENIALS_MAX = 1000;
 
 /**
  * @param {Api.Refusal[]} refusals
  * @param {boolean} withClient
  */
-export function denialTable(refusals, withClient) {
+export function denialTable(refusals, withClient, empty = /** @type {Html} */ ("No recent rejections.")) {
   /** @type {import("../../ui/table.js").Table<Api.Refusal>["columns"]} */
   const columns = [
     ["Last seen", ({ at }) => time(at), "nowrap"],
@@ -27,14 +30,19 @@ export function denialTable(refusals, withClient) {
   ];
   return table(refusals, {
     label: "Rejections",
-    empty: "No recent rejections.",
+    empty,
     columns: columns.filter(([title]) => withClient || title !== "Client id"),
   });
 }
 
 /** @param {Route} route */
 export function Denials({ params }) {
-  const loaded = useQuery(`refusals${query({ text: params.text, limit: DENIALS_MAX })}`);
+  const [limit, setLimit] = useState(FIRST_DENIALS);
+  const loaded = useQuery(`refusals${query({ text: params.text, limit })}`);
+  const empty = params.text
+    && noMatch("No recent rejection matches.", { text: valuesOf("refusals", "refusals", "client_id") });
+  const showMore = limit < DENIALS_MAX && (() => setLimit(DENIALS_MAX));
+
   return html`
     <${Page} title="Rejections" intro="What the nodes rejected recently, and why. Repeats are counted in one row.">
       <${Card}>
@@ -44,10 +52,12 @@ export function Denials({ params }) {
         }]} params=${params} />
         ${
           whenLoaded(loaded, ({ refusals, unanswered }) => html`
-          ${unansweredNotice(unanswered)}${denialTable(refusals, true)}
+          ${unansweredNotice(unanswered)}${denialTable(refusals, true, empty || undefined)}
           ${
-            refusals.length === DENIALS_MAX
-            && html`<p class="soft">These are the newest ${DENIALS_MAX}. Search to find older ones.</p>`
+            refusals.length === limit
+            && html`<${CutList} onContinue=${showMore}>These are the newest ${
+              number(limit)
+            }. A search also finds older ones.<//>`
           }`)
         }
       <//>

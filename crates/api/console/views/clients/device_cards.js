@@ -28,7 +28,10 @@ function credentialLines({ username, role, keys, certificates }) {
   return [
     keys && "Tokens signed with its keys",
     username && (role || !keys) && html`User ${code(username)} <span class="soft">(${userNote})</span>`,
-    ...certificates.map(({ id, state }) => html`Certificate ${code(id)} <span class="soft">(${words(state)})</span>`),
+    // A revocation list or an inactive CA can reject a certificate whose stored state is active.
+    ...certificates.map(({ id, state }) =>
+      html`Certificate ${code(id)} <span class="soft">(${state === "ACTIVE" ? "Registered" : words(state)})</span>`
+    ),
   ].filter(Boolean);
 }
 

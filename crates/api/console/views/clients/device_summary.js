@@ -1,8 +1,10 @@
 // The top of a device's page: whether it is online, since when and why, and what is wrong with it.
 
+import { similarDeviceIds } from "../../api/devices.js";
 import { can } from "../../api/permissions.js";
 import { href } from "../../router.js";
 import { ago, disconnectReason, plural, time, words } from "../../ui/format.js";
+import { DidYouMean } from "../../ui/no_match.js";
 import { badge } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { statusBadge } from "./status.js";
@@ -25,13 +27,20 @@ export function summary(device, state) {
     device.retired && "It is retired, and returns to its fleets when it connects.",
     device.alerts.length > 0 && `It has ${plural(device.alerts.length, "open alert")}.`,
   ].filter(Boolean);
-  const search = state === "no_record" && !lastRejection(device) && can("read")
-    && html`<a class="button" href=${href("clients", "", { text: device.client_id })}>Find ids that contain it</a>`;
+  const isUnknown = state === "no_record" && !lastRejection(device);
+  const suggestion = isUnknown
+    && html`<${DidYouMean} text=${device.client_id} candidates=${similarDeviceIds} target=${(
+      /** @type {string} */ id,
+    ) => href("clients", id)} />`;
+  const search = isUnknown && can("read")
+    && html`<a class="button" href=${
+      href("clients", "", { text: device.client_id.trim() })
+    }>Find ids that contain it</a>`;
 
   return html`
     <div id="summary" class="notice ${tone}">
       <div class="row spread">
-        <div><h2>${headline}</h2>${sentences.length > 0 && html`<p>${sentences.join(" ")}</p>`}</div>
+        <div><h2>${headline}</h2>${sentences.length > 0 && html`<p>${sentences.join(" ")}${suggestion}</p>`}</div>
         ${search}
       </div>
     </div>`;

@@ -1,15 +1,19 @@
 // The client list, with search, sorting and a bulk kick.
 
+import { similarDeviceIds } from "../../api/devices.js";
 import { query, request } from "../../api/http.js";
 import { usePages } from "../../api/paging.js";
 import { useQuery } from "../../api/polling.js";
 import { SEARCH_MS, sortingOf } from "../../api/search.js";
 import { Filters } from "../../ui/form.js";
 import { ago, disconnectReason, NONE, protocol } from "../../ui/format.js";
+import { noMatch } from "../../ui/no_match.js";
 import { Card, clientLink, code, Page } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
+import { usernames } from "../access/users.js";
 import { useBulkAction } from "./bulk.js";
+import { NeverConnected } from "./never_connected.js";
 import { KickButton, statusBadge } from "./status.js";
 
 /** @type {Field} */
@@ -89,14 +93,18 @@ export function Clients({ params }) {
     ...(params.changed === "between" ? RANGE_FIELDS : []),
   ];
   return html`
-    <${Page} title="Clients" intro="A client that was never accepted is listed under Rejections.">
+    <${Page} title="Clients" intro="A search by id also finds devices that never connected. A client that was never accepted is listed under Rejections.">
       <${Card}>
         <${Filters} fields=${filters} params=${params} />
         ${
           pagedTable(pages, {
             label: "Clients",
             noun: "client",
-            empty: "No clients match.",
+            empty: noMatch("No clients match.", {
+              text: similarDeviceIds,
+              prefix: similarDeviceIds,
+              username: usernames,
+            }),
             key: (client) => client.client_id,
             sorting,
             toolbar,
@@ -115,5 +123,6 @@ export function Clients({ params }) {
           })
         }
       <//>
+      <${NeverConnected} params=${params} />
     <//>`;
 }

@@ -1,14 +1,19 @@
 // The session of a client: its queue and its subscriptions.
 
-import { request, segment } from "../../api/http.js";
+import { query, request, segment } from "../../api/http.js";
+import { can } from "../../api/permissions.js";
+import { useQueryIf } from "../../api/polling.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { QOS_FIELD } from "../../ui/fields.js";
 import { bytes, duration, NONE, number } from "../../ui/format.js";
 import { payloadPreview, ViewMessageButton } from "../../ui/message.js";
-import { badge, Button, Card, code, facts } from "../../ui/parts.js";
-import { html } from "../../ui/preact.js";
-import { table } from "../../ui/table.js";
+import { badge, Button, Card, code, facts, whenLoaded } from "../../ui/parts.js";
+import { html, useState } from "../../ui/preact.js";
+import { CutList, table } from "../../ui/table.js";
 import { DeleteSessionButton, expiry } from "./sessions.js";
+
+/** The node returns no more than this, and has no cursor. */
+const QUEUED_MESSAGES_MAX = 100;
 
 /** @param {Api.ClientDetails} details */
 export function sessionCard({ client_id, session, queue }) {
@@ -27,27 +32,35 @@ export function sessionCard({ client_id, session, queue }) {
           ],
         ])
       }
-      ${
-        queue && queue.messages.length > 0 && html`
-        <div class="scroll">
-          ${
-            table(queue.messages, {
-              label: "Queued messages",
-              empty: "",
-              columns: [
-                ["Topic", (message) => code(message.topic)],
-                ["Payload", (message) => payloadPreview(message)],
-                ["Actions", (message) => html`<${ViewMessageButton} message=${message} />`, "actions"],
-              ],
-            })
-          }
-        </div>
-        ${
-          queue.total > queue.messages.length
-          && html`<p class="soft">The oldest ${queue.messages.length} of ${number(queue.total)} messages.</p>`
-        }`
-      }
+      ${queue && queue.messages.length > 0 && html`<${Queue} id=${client_id} first=${queue} />`}
     <//>`;
+}
+
+/** @param {{ id: string, first: Api.Queue }} props */
+function Queue({ id, first }) {
+  const [showsMore, setShowsMore] = useState(false);
+  const more = useQueryIf(showsMore, `sessions/${segment(id)}/messages${query({ limit: QUEUED_MESSAGES_MAX })}`);
+
+  const content = (/** @type {Api.Queue} */ { messages, total }) => {
+    const rows = table(messages, {
+      label: "Queued messages",
+      empty: "The queue is empty.",
+      columns: [
+        ["Topic", (message) => code(message.topic)],
+        ["Payload", (message) => payloadPreview(message)],
+        ["Actions", (message) => html`<${ViewMessageButton} message=${message} />`, "actions"],
+      ],
+    });
+    const showMore = !showsMore && can("viewer") && (() => setShowsMore(true));
+
+    return html`
+      <div class="scroll">${rows}</div>
+      ${
+        total > messages.length
+        && html`<${CutList} onContinue=${showMore}>The oldest ${messages.length} of ${number(total)} messages.<//>`
+      }`;
+  };
+  return showsMore ? whenLoaded(more, content) : content(first);
 }
 
 const subscriptionsPath = (/** @type {string} */ id) => /** @type {const} */ (`clients/${segment(id)}/subscriptions`);

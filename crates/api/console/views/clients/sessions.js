@@ -6,6 +6,7 @@ import { SEARCH_MS, sortingOf } from "../../api/search.js";
 import { DeleteButton } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
 import { bytes, duration, NONE, number } from "../../ui/format.js";
+import { noMatch, valuesOf } from "../../ui/no_match.js";
 import { Button, Card, clientLink, Page } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
@@ -66,7 +67,7 @@ export function Sessions({ params }) {
           pagedTable(pages, {
             label: "Sessions",
             noun: "session",
-            empty: "No persistent sessions match.",
+            empty: noMatch("No persistent sessions match.", { text: valuesOf("sessions", "sessions", "client_id") }),
             key: (session) => session.client_id,
             sorting: sortingOf(params, "client_id", SORT_KEYS),
             toolbar,

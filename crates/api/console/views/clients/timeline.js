@@ -5,10 +5,9 @@ import { useLoad } from "../../api/polling.js";
 import { disconnectReason, duration, NONE, time } from "../../ui/format.js";
 import { Card, code, ErrorNotice, Segmented } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
-import { table } from "../../ui/table.js";
+import { CutList, table } from "../../ui/table.js";
 
-const EVENTS_MAX = 1000;
-const ROWS_MAX = 20;
+const EVENTS_PER_REQUEST = 1000;
 const HISTORY_INTERVAL_MS = 30_000;
 const RANGES = [["600000", "10 min"], ["3600000", "1 hour"], ["86400000", "24 hours"], ["259200000", "3 days"]];
 /** A brief connection is drawn this wide, so that it stays visible. */
@@ -19,21 +18,36 @@ const CLOCK_TOLERANCE_MS = 1000;
 /**
  * @param {string} id
  * @param {number} spanMs
+ * @param {number} requests
  * @param {AbortSignal} signal
  * @returns {Promise<Api.Connections | null>}
  */
-async function loadHistory(id, spanMs, signal) {
+async function loadHistory(id, spanMs, requests, signal) {
   if (!(await request("history", { signal })).items[0]?.connections) return null;
-  return request(`clients/${segment(id)}/connections${query({ from: Date.now() - spanMs, limit: EVENTS_MAX })}`, {
-    signal,
-  });
+
+  const from = Date.now() - spanMs;
+  const read = (/** @type {string | undefined} */ cursor) =>
+    request(`clients/${segment(id)}/connections${query({ from, cursor, limit: EVENTS_PER_REQUEST })}`, { signal });
+
+  const history = await read(undefined);
+  for (let sent = 1; sent < requests && history.next; sent++) {
+    const { events, next } = await read(history.next);
+    history.events.push(...events);
+    history.next = next;
+  }
+  return history;
 }
 
 /** @param {{ id: string, recent: Api.RecentConnection[], online: boolean | null }} props */
 export function Timeline({ id, recent, online }) {
   const [range, setRange] = useState("3600000");
   const spanMs = Number(range);
-  const { data: history, error } = useLoad(range, (signal) => loadHistory(id, spanMs, signal), HISTORY_INTERVAL_MS);
+  const [requests, setRequests] = useState(1);
+  const { data, last: history, error } = useLoad(
+    `${range} ${requests}`,
+    (signal) => loadHistory(id, spanMs, requests, signal),
+    HISTORY_INTERVAL_MS,
+  );
   const isRecent = (/** @type {Api.PresenceEventData} */ event) =>
     recent.some((one) => Math.abs(one.connected_at - (event.connected_at ?? 0)) < CLOCK_TOLERANCE_MS);
   const older = (history?.events ?? []).filter((event) =>
@@ -51,7 +65,7 @@ export function Timeline({ id, recent, online }) {
   });
   // Without the history, no other time range has connections either.
   if (all.length === 0 && !history && !error) return null;
-  const share = history?.online_share;
+  const share = data?.online_share;
   return html`
     <${Card} title="Timeline" id="timeline" actions=${html`<${Segmented} label="Time range" options=${RANGES} value=${range} onChange=${setRange} />`}>
       <${ErrorNotice} error=${error} />
@@ -60,11 +74,10 @@ export function Timeline({ id, recent, online }) {
       <p class="soft">
         ${"Green is online; grey is offline or not recorded. "}
         ${typeof share === "number" && `Online for ${(share * 100).toFixed(1)} % of the recorded time. `}
-        ${history?.next && "Some connections in this range are not shown. "}
         ${history === null && "Turn on the connection history to keep more than the recent connections."}
       </p>
       ${
-        all.length > 0 && table(all.slice(0, ROWS_MAX), {
+        all.length > 0 && table(all, {
           label: "Connections",
           empty: "",
           columns: [
@@ -81,6 +94,10 @@ export function Timeline({ id, recent, online }) {
             ["End", (one) => (one.reason ? disconnectReason(one.reason) : online ? "Still connected" : "Unknown")],
           ],
         })
+      }
+      ${
+        history?.next
+        && html`<${CutList} onContinue=${() => setRequests(requests + 1)}>This time range has more connections.<//>`
       }
     <//>`;
 }

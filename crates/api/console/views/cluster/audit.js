@@ -1,14 +1,21 @@
 // The audit log.
 
-import { useList } from "../../api/paging.js";
+import { query, request } from "../../api/http.js";
+import { usePages } from "../../api/paging.js";
+import { contains } from "../../api/search.js";
 import { Filters } from "../../ui/form.js";
 import { NONE, time, words } from "../../ui/format.js";
+import { noMatch, valuesOf } from "../../ui/no_match.js";
 import { Card, code, Notice, Page } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
 
+/** The cluster keeps this many records, and one request can return them all. */
+const RECORDS_MAX = 1000;
+
 /** @type {Field[]} */
 const FILTERS = [
+  { name: "text", label: "Any column contains" },
   { name: "by", label: "User is" },
   { name: "action", label: "Actions", placeholder: "Put user, Delete user" },
   { name: "object", label: "Object contains" },
@@ -20,9 +27,28 @@ const FILTERS = [
 /** Converts actions as the table shows them to their names in the API. */
 const actionNames = (/** @type {string} */ text) => text.toLowerCase().replace(/\b +\b/g, "_").trim();
 
+/** @type {(record: Api.AuditRecord) => string} */
+const origin = ({ source, node }) => `${source} via ${node}`;
+
+/** @type {(record: Api.AuditRecord) => string[]} */
+const shownTexts = (record) => [record.by, words(record.action), record.object, record.detail, origin(record)];
+
+/**
+ * The node filters only some columns, and the name of a token or a certificate is in the detail.
+ * @type {(filters: Params, cursorName: string, text: string) => import("../../api/paging.js").Fetcher<Api.AuditRecord>}
+ */
+const fetchRecords = (filters, cursorName, text) => async (cursor, limit, signal) => {
+  const search = { ...filters, [cursorName]: cursor ?? filters[cursorName], limit: text ? RECORDS_MAX : limit };
+  const { audit, next, incomplete } = await request(`audit${query(search)}`, { signal });
+
+  const matches = audit.filter((record) => shownTexts(record).some((shown) => contains(shown, text)));
+  const items = matches.slice(0, limit);
+  return { items, incomplete, next: (matches.length > limit ? items[limit - 1].number : next)?.toString() };
+};
+
 /** @param {Route} route */
 export function Audit({ params }) {
-  const { by, action = "", object, since, until, after = "" } = params;
+  const { text = "", by, action = "", object, since, until, after = "" } = params;
   const filters = {
     by,
     action: actionNames(action),
@@ -32,9 +58,15 @@ export function Audit({ params }) {
     after,
   };
   const [cursor, first] = after === "" ? ["before", "newest"] : ["after", "oldest"];
-  const pages = useList("audit", { field: "audit", cursor, params: filters });
+  const pages = usePages(JSON.stringify([filters, text]), fetchRecords(filters, cursor, text));
+
+  const objects = valuesOf("audit", "audit", "object");
+  const empty = text || Object.values(filters).some(Boolean)
+    ? noMatch("No records match.", { text: objects, object: objects, by: valuesOf("audit", "audit", "by") })
+    : "No changes are recorded.";
+
   return html`
-    <${Page} title="Audit log" intro=${`The last 1000 changes, ${first} first. Every node also writes them to its log.`}>
+    <${Page} title="Audit log" intro=${`The last ${RECORDS_MAX} changes, ${first} first. Every node also writes them to its log.`}>
       <${Card}>
         <${Filters} fields=${FILTERS} params=${params} button="Search" />
         ${
@@ -46,7 +78,7 @@ export function Audit({ params }) {
         ${
           pagedTable(pages, {
             label: "Audit log",
-            empty: Object.values(filters).some(Boolean) ? "No records match." : "No changes are recorded.",
+            empty,
             key: (record) => record.number,
             columns: [
               ["Number", ({ number }) => number, "nowrap"],
@@ -55,7 +87,7 @@ export function Audit({ params }) {
               ["Action", ({ action }) => words(action), "nowrap"],
               ["Object", ({ object }) => code(object)],
               ["Detail", ({ detail }) => detail || NONE, "wide"],
-              ["From", ({ source, node }) => `${source} via ${node}`, "nowrap"],
+              ["From", origin, "nowrap"],
             ],
           })
         }

@@ -5,6 +5,7 @@ import { can } from "../../api/permissions.js";
 import { useQuery } from "../../api/polling.js";
 import { href } from "../../router.js";
 import { Filters } from "../../ui/form.js";
+import { noMatch } from "../../ui/no_match.js";
 import { badge, Card, code, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
@@ -64,7 +65,9 @@ function SettingList({ params }) {
       ${
         whenLoaded(loaded, ({ node, settings }) => table(settings.filter(matches), {
           label: `Settings of ${node}`,
-          empty: search ? "No setting matches." : "Every setting has its default.",
+          empty: search
+            ? noMatch("No setting matches.", { search: settings.map(({ key }) => key) })
+            : "Every setting has its default.",
           columns: [
             [
               "Key",

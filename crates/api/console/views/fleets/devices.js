@@ -1,14 +1,17 @@
 // The devices of a fleet, worst first, and the forms that retire them.
 
+import { similarDeviceIds } from "../../api/devices.js";
 import { dryRun, open, query, segment } from "../../api/http.js";
 import { readJson } from "../../api/json.js";
 import { useList } from "../../api/paging.js";
 import { showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
-import { ago, disconnectReason, NONE, number, plural, words } from "../../ui/format.js";
-import { badge, Button, Card, clientLink, Notice } from "../../ui/parts.js";
+import { ago, disconnectReason, NONE, number, plural } from "../../ui/format.js";
+import { noMatch } from "../../ui/no_match.js";
+import { Button, Card, clientLink, Notice } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
+import { stateBadge } from "../clients/device_summary.js";
 import { durationField, parseSeconds } from "./duration_field.js";
 
 /** Each load scans the whole fleet. */
@@ -115,11 +118,13 @@ export function FleetDevices({ fleet, params }) {
         pagedTable(pages, {
           label: "Devices",
           noun: "device",
-          empty: show === "offline" && !search && !offline_for_s ? "No device is offline." : "No device matches.",
+          empty: show === "offline" && !search && !offline_for_s
+            ? "No device is offline."
+            : noMatch("No device matches.", { search: similarDeviceIds }),
           key: ({ client_id }) => client_id,
           columns: [
             ["Client id", ({ client_id }) => clientLink(client_id)],
-            ["Status", (device) => badge(device.state === "online" ? "good" : "plain", words(device.state)), "nowrap"],
+            ["Status", (device) => stateBadge(pages.data ? device.state : "unknown"), "nowrap"],
             ["Since", ({ since }) => ago(since), "nowrap"],
             ["Reason", ({ reason }) => (reason ? disconnectReason(reason) : NONE)],
             ["Disconnects, last hour", ({ disconnects }) => number(disconnects), "number"],

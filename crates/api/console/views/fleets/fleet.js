@@ -7,7 +7,8 @@ import { Chart, rangeSeconds, TimeRange } from "../../ui/chart.js";
 import { showForm } from "../../ui/dialog.js";
 import { DeletionFindings } from "../../ui/findings.js";
 import { NONE, number, plural } from "../../ui/format.js";
-import { Button, Card, code, Empty, ErrorNotice, figures, Notice, Page, whenLoaded } from "../../ui/parts.js";
+import { MissingResource } from "../../ui/no_match.js";
+import { Button, Card, code, Empty, figures, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { percentOf, stateBar } from "../../ui/state_bar.js";
 import { table } from "../../ui/table.js";
@@ -21,6 +22,7 @@ import { Mutes } from "./mutes.js";
 import { RollCall } from "./roll_call.js";
 import { exportCsv, ROLL_CALL_SUFFIX, rollCallHref } from "./roll_call_source.js";
 import { AlertRules } from "./rules.js";
+import { useSiteCounts } from "./site_counts.js";
 
 const ALERTS_SHOWN = 5;
 /** The history grows at this pace, and checking the patterns may scan the whole fleet. */
@@ -66,7 +68,9 @@ export function Fleet({ name, params }) {
 function FleetPage({ name, params }) {
   const { data: fleet, last } = useQuery(`fleets/${segment(name)}`, SLOW_MS);
   const counts = useQuery(`fleets/${segment(name)}/counts`, FAST_MS);
-  const actions = last && !isNotFound(counts.error) && html`
+  if (isNotFound(counts.error)) return html`<${MissingResource} kind="fleets" noun="fleet" name=${name} />`;
+
+  const actions = last && html`
     <a class="button primary" href=${rollCallHref(name)}>Roll call</a>
     <${Button} onClick=${() => exportCsv({ name }, {})}>Export missing devices<//>
     <${Button} needs="admin" onClick=${() => editFleet(name)}>Edit fleet<//>
@@ -75,7 +79,6 @@ function FleetPage({ name, params }) {
   if (params.only === "devices") {
     content = html`<${Counts} name=${name} counts=${counts} /><${FleetDevices} fleet=${name} params=${params} />`;
   }
-  if (counts.error?.code === "unknown_fleet") content = html`<${ErrorNotice} error=${counts.error} />`;
   if (counts.error?.code === "fleet_not_ready") {
     content = html`<${Notice}>The devices of this fleet are being counted.<//>`;
   }
@@ -145,6 +148,7 @@ function Counts({ name, counts }) {
 function Details({ name, params, counts }) {
   const history = useQuery(`fleets/${segment(name)}/history${query({ range_s: rangeSeconds(params) })}`, SLOW_MS);
   const alerts = useQuery(`alerts${query({ fleet: name, limit: ALERTS_SHOWN })}`);
+  const sites = useSiteCounts(alerts.last?.alerts);
   const allAlerts = href("alerts", "", { fleet: name });
   const total = alerts.data?.total ?? 0;
   const noRule = html`<${Empty}>This fleet has no alert rule, so missing devices raise no alerts.<//>`;
@@ -165,7 +169,7 @@ function Details({ name, params, counts }) {
     <${Card} title="Open alerts" id="alerts" actions=${
       total > ALERTS_SHOWN && html`<a class="button" href=${allAlerts}>Show all ${plural(total, "alert")}</a>`
     }>
-      ${whenLoaded(alerts, (page) => (page.rules.length ? table(page.alerts, alertTable("Fleet")) : noRule))}
+      ${whenLoaded(alerts, (page) => (page.rules.length ? table(page.alerts, alertTable("Fleet", sites)) : noRule))}
     <//>
     <${AlertRules} fleet=${name} totals=${alerts.data?.rules} />
     <${Mutes} fleet=${name} />

@@ -4,6 +4,7 @@ import { query, request, segment } from "../../api/http.js";
 import { useLoad, useQuery } from "../../api/polling.js";
 import { setParams } from "../../router.js";
 import { number, plural } from "../../ui/format.js";
+import { DidYouMean, unknownParam } from "../../ui/no_match.js";
 import { Button, Card, Empty, whenLoaded } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 import { shareCell } from "../../ui/state_bar.js";
@@ -20,8 +21,8 @@ export function chooseLabel(labels, wanted) {
   return labels.find((name) => name.toLowerCase() === "site") ?? labels.find((name) => name !== "fleet") ?? labels[0];
 }
 
-/** @type {(fleet: string, label: string, rows: Api.LabelCount[]) => Html} */
-function valueTable(fleet, label, rows) {
+/** @type {(fleet: string, label: string, rows: Api.LabelCount[], empty: Html) => Html} */
+function valueTable(fleet, label, rows, empty) {
   const link = (/** @type {Api.LabelCount} */ { value }) =>
     value
       ? html`<a href=${rollCallHref(fleet, { label, value })}>${value}</a>`
@@ -29,7 +30,7 @@ function valueTable(fleet, label, rows) {
 
   return table(rows, {
     label: "Counts by label",
-    empty: "No value matches.",
+    empty,
     key: ({ value }) => value ?? "",
     columns: [
       [label, link],
@@ -51,11 +52,15 @@ function Values({ fleet, label }) {
     SCAN_MS,
   );
 
-  const text = search.toLowerCase();
+  const text = search.trim().toLowerCase();
   const matches = (/** @type {Api.LabelCount} */ { value }) => (value ?? "").toLowerCase().includes(text);
   const searchField = html`
     <input type="search" aria-label="Find a value" placeholder="Find a value" value=${search} onInput=${(event) =>
       setSearch(event.target.value)} />`;
+
+  const names = loaded.last?.values.flatMap(({ value }) => value ?? []) ?? [];
+  const target = (/** @type {string} */ value) => rollCallHref(fleet, { label, value });
+  const empty = html`No value matches.<${DidYouMean} text=${search} candidates=${names} target=${target} />`;
 
   return whenLoaded(loaded, ({ values, total }) => html`
     <div class="row spread">
@@ -64,7 +69,7 @@ function Values({ fleet, label }) {
         showsAll ? searchField : total > WORST_SHOWN && html`<${Button} onClick=${() => setShowsAll(true)}>Show all<//>`
       }</div>
     </div>
-    ${valueTable(fleet, label, values.filter(matches))}`);
+    ${valueTable(fleet, label, values.filter(matches), empty)}`);
 }
 
 /** @param {{ fleet: string, params: Route["params"] }} props */
@@ -82,5 +87,7 @@ export function LabelCounts({ fleet, params }) {
     ? html`<${Empty}>No device has a label. Import a sheet with a column such as “site” to count per site.<//>`
     : html`<${Values} key=${label} fleet=${fleet} label=${label} />`;
 
-  return html`<${Card} title="By label" id="by-label" actions=${actions}>${whenLoaded(labels, () => content)}<//>`;
+  return html`<${Card} title="By label" id="by-label" actions=${actions}>${
+    whenLoaded(labels, () => [unknownParam("by", "label", names), content])
+  }<//>`;
 }

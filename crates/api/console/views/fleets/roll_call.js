@@ -1,11 +1,12 @@
 // The roll call of a fleet or a sheet: how many devices are online, and what is known about each of the others.
 
-import { query, segment, send } from "../../api/http.js";
+import { query, request, segment, send } from "../../api/http.js";
 import { readJson } from "../../api/json.js";
 import { usePages } from "../../api/paging.js";
-import { ONCE, useLoad, useQuery } from "../../api/polling.js";
+import { ONCE, useLoad, useQuery, useQueryIf } from "../../api/polling.js";
 import { navigate } from "../../router.js";
 import { ago, disconnectReason, NONE, number, plural, time, words } from "../../ui/format.js";
+import { noMatch, unknownParam } from "../../ui/no_match.js";
 import { badge, Button, Card, clientLink, Empty, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 import { stateBar } from "../../ui/state_bar.js";
@@ -80,6 +81,18 @@ function userCard({ missing_users, never_connected_users }) {
     <//>`;
 }
 
+/** @type {(fleet: string, selection: Selection) => Html} */
+function noDevices(fleet, { label, value }) {
+  if (!value) return "There are no devices.";
+
+  /** @type {import("../../ui/no_match.js").Candidates} */
+  const values = async (_text, signal) => {
+    const counts = await request(`fleets/${segment(fleet)}/label-counts${query({ label })}`, { signal });
+    return counts.values.flatMap((count) => count.value ?? []);
+  };
+  return noMatch(`No device has ${label}=${value}.`, { value: values });
+}
+
 /** @param {{ roster: Roster, selection: Selection }} props */
 function Result({ roster, selection }) {
   // The summary comes with each page, so that both show the same moment.
@@ -91,7 +104,7 @@ function Result({ roster, selection }) {
   }, SCAN_MS);
 
   const exportButton = html`<${Button} onClick=${() => exportCsv(roster, selection)}>Export CSV<//>`;
-  const empty = report?.devices === 0 ? "There are no devices." : "No device is missing.";
+  const empty = report?.devices === 0 ? noDevices(roster.name, selection) : "No device is missing.";
   return whenLoaded(pages, () => html`
     ${report && summaryCard(report)}
     <${Card} title="Missing devices" id="missing" actions=${exportButton}>
@@ -122,7 +135,14 @@ function SheetResult({ file }) {
     );
 
   return whenLoaded(useLoad(`sheet:${idColumn}`, preview, ONCE), ({ columns, client_ids, errors }) => {
-    const mistakes = errors.slice(0, MISTAKES_SHOWN).map((error) => html`<p>${describeMistake(error)}</p>`);
+    const lines = errors.map((error) => html`<p>${describeMistake(error)}</p>`);
+    const further = lines.splice(MISTAKES_SHOWN);
+    const mistakes = [
+      lines,
+      further.length > 0
+      && html`<details><summary>${plural(further.length, "further mistake")}</summary>${further}</details>`,
+    ];
+
     const chosen = columns.find(({ kind }) => kind === "client_id")?.name ?? "";
     const choice = columns.length > 1 && html`
       <div class="row">
@@ -178,6 +198,7 @@ export function RollCall({ name, params }) {
   const { label } = params;
   const value = params.lacking ? "" : params.value;
   const selection = label && value !== undefined ? { label, value } : {};
+  const labels = useQueryIf(Boolean(name && label), `fleets/${segment(name)}/labels`, SCAN_MS).last?.labels;
   const filter = selection.label && html`
     <${Notice}>Only devices ${value ? `with ${label}=${value}` : `without the label ${label}`}. <a href=${
       rollCallHref(name)
@@ -185,7 +206,9 @@ export function RollCall({ name, params }) {
 
   let content = html`<${Card}><${Empty}>Choose a fleet, or a CSV, .xlsx or .ods file with client ids.<//><//>`;
   if (name) {
-    content = html`${filter}<${Result} key=${JSON.stringify(selection)} roster=${{ name }} selection=${selection} />`;
+    content = html`${filter}${unknownParam("label", "label", labels)}<${Result} key=${
+      JSON.stringify(selection)
+    } roster=${{ name }} selection=${selection} />`;
   }
   if (sheet) content = html`<${SheetResult} key=${sheet.serial} file=${sheet.file} />`;
 

@@ -4,6 +4,7 @@ import { open, query, segment } from "../../api/http.js";
 import { readJson } from "../../api/json.js";
 import { href } from "../../router.js";
 import { save } from "../../ui/download.js";
+import { toast } from "../../ui/toast.js";
 
 /** Each load scans all the devices. */
 export const SCAN_MS = 10_000;
@@ -36,5 +37,8 @@ export const readRollCall = async (roster, selection, signal) => readJson(await 
 export async function exportCsv(roster, selection) {
   const content = await (await send(roster, { ...selection, format: "csv" })).blob();
   const subject = selection.label && selection.value === undefined ? `by-${selection.label}` : "missing";
-  save(`${roster.name.replace(/\.\w+$/, "")}-${subject}.csv`, content);
+  const name = `${roster.name.replace(/\.\w+$/, "")}-${subject}.csv`;
+
+  save(name, content);
+  toast(`Exported ${name}.`);
 }

@@ -26,7 +26,7 @@ export const lag = (
 /** @type {(kind: "sink" | "source", name: string) => Html} */
 export const connectorActions = (kind, name) => html`
   <${Button} needs="admin" aria-label="Edit ${kind} ${name}" onClick=${() => editResource(`${kind}s`, name)}>Edit<//>
-  <${DeleteButton} path="${kind}s/${segment(name)}" what="${kind} ${name}"
+  <${DeleteButton} path="${kind}s/${segment(name)}" what="${kind} ${name}" then=${href(`${kind}s`)}
     effect=${
       kind === "sink"
         ? "Its pending records and dead letters are deleted permanently."
@@ -60,7 +60,7 @@ function Connectors({ kind, intro, counters }) {
               [
                 "State",
                 ({ state, error, warnings }) =>
-                  html`${stateBadge(state)}${error && html`<div class="soft">${error}</div>`}${
+                  html`${stateBadge(loaded.data && state)}${error && html`<div class="soft">${error}</div>`}${
                     warningNotices(warnings)
                   }`,
               ],
@@ -84,6 +84,6 @@ export const Sinks = () => html`
 export const Sources = () => html`
   <${Connectors} kind="source" intro="Sources publish messages from Kafka, RocketMQ or another MQTT broker." counters=${[
     ["Published", (/** @type {Partial<Api.SourceStatus>} */ source) => number(source.published), "number"],
-    ["Dropped", (/** @type {Partial<Api.SourceStatus>} */ source) => number(source.dropped), "number"],
+    ["Failed", (/** @type {Partial<Api.SourceStatus>} */ source) => number(source.dropped), "number"],
     ["Dead letters", (/** @type {Partial<Api.SourceStatus>} */ source) => number(source.dead), "number"],
   ]} />`;

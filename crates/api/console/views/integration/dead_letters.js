@@ -2,6 +2,7 @@
 
 import { query, request } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
+import { can } from "../../api/permissions.js";
 import { showForm } from "../../ui/dialog.js";
 import { number, plural, time } from "../../ui/format.js";
 import { ViewMessageButton } from "../../ui/message.js";
@@ -10,13 +11,21 @@ import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
 
 /**
- * @param {object} props
- * @param {`${"sinks" | "sources"}/${Segment}`} props.path
- * @param {number} [props.count]
- * @param {string} props.retryEffect
- * @param {[string, (letter: Api.DeadLetter | Api.SourceDeadLetter) => Html]} props.column
+ * @typedef {object} Props
+ * @property {`${"sinks" | "sources"}/${Segment}`} path
+ * @property {number} [count]
+ * @property {string} retryEffect
+ * @property {[string, (letter: Api.DeadLetter | Api.SourceDeadLetter) => Html]} column
  */
-export function DeadLetters({ path, count, retryEffect, column }) {
+
+/**
+ * Dead letters contain payloads, which no scope may read.
+ * @param {Props} props
+ */
+export const DeadLetters = (props) => can("viewer") && html`<${DeadLetterCard} ...${props} />`;
+
+/** @param {Props} props */
+function DeadLetterCard({ path, count, retryEffect, column }) {
   const deadLetters = useList(`${path}/dead-letters`, { field: "dead_letters", cursor: "cursor" });
 
   /** @type {(label: string, intro: string, method: "POST" | "DELETE", suffix: "" | "/retry") => Html} */

@@ -2,11 +2,12 @@
 
 import { ApiError, CREATE_ONLY, readForUpdate, request, segment } from "../../api/http.js";
 import { can } from "../../api/permissions.js";
-import { ONCE, useLoad, useQuery } from "../../api/polling.js";
+import { isNotFound, ONCE, useLoad, useQuery } from "../../api/polling.js";
 import { href, navigate } from "../../router.js";
 import { indentJson } from "../../ui/bytes.js";
 import { Fields, QOS_FIELD } from "../../ui/fields.js";
 import { SubmitRow, TYPING_PAUSE_MS, useSubmit } from "../../ui/form.js";
+import { MissingResource } from "../../ui/no_match.js";
 import { badge, Button, Card, code, Page, whenLoaded } from "../../ui/parts.js";
 import { html, useEffect, useState } from "../../ui/preact.js";
 import { toast } from "../../ui/toast.js";
@@ -49,6 +50,8 @@ export function RuleEditor({ name }) {
     async (signal) => (name ? readForUpdate(`rules/${segment(name)}`, signal) : NEW_RULE),
     ONCE,
   );
+  if (isNotFound(loaded.error)) return html`<${MissingResource} kind="rules" noun="rule" name=${name} />`;
+
   return html`
     <${Page} title=${name || "Create rule"} parent=${["rules", "Rules"]}>${
       whenLoaded(loaded, (stored) => html`<${Editor} existing=${name} stored=${stored} />`)
@@ -100,8 +103,14 @@ function Editor({ existing, stored }) {
   const form = useSubmit(async () => {
     const check = isChecked ? checked : await checkStatement(values.sql, dialect);
     setChecked(check);
-    if (check.error) return focusStatement();
-    if (!isChecked && check.warnings?.length) return;
+    if (check.error) {
+      focusStatement();
+      throw new Error("The rule was not saved, because its statement has an error.");
+    }
+    if (!isChecked && check.warnings?.length) {
+      throw new Error("The rule is not saved yet. Read the warnings, then save again.");
+    }
+
     const { warnings } = await request(`rules/${segment(values.name ?? "")}`, {
       method: "PUT",
       headers,

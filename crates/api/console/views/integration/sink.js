@@ -1,9 +1,11 @@
 // One sink: its counters, its lag since the page opened, its blocking records and its dead letters.
 
 import { segment } from "../../api/http.js";
-import { FAST_MS, ONCE, useQuery } from "../../api/polling.js";
+import { can } from "../../api/permissions.js";
+import { FAST_MS, isNotFound, useQuery } from "../../api/polling.js";
 import { Chart } from "../../ui/chart.js";
 import { bytes, number } from "../../ui/format.js";
+import { MissingResource } from "../../ui/no_match.js";
 import { clientLink, figures, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html, useEffect, useState } from "../../ui/preact.js";
 import { BlockingRecords } from "./blocking_records.js";
@@ -18,7 +20,7 @@ export function Sink({ name }) {
   const path = /** @type {const} */ (`sinks/${segment(name)}`);
   const loaded = useQuery(`${path}/status`, FAST_MS);
   const status = loaded.data;
-  const settings = useQuery(path, ONCE).data;
+  const settings = useQuery(path).data;
   const [points, setPoints] = useState(/** @type {Record<string, number>[]} */ ([]));
   useEffect(() => {
     // An unknown lag leaves a gap.
@@ -26,13 +28,15 @@ export function Sink({ name }) {
     const point = { at: Date.now(), pending: status.pending, lag: (status.oldest_pending_age_ms ?? 0) / 1000 };
     setPoints((last) => [...last.filter(({ at }) => at > point.at - CHART_SPAN_MS), point]);
   }, [status]);
+  if (isNotFound(loaded.error)) return html`<${MissingResource} kind="sinks" noun="sink" name=${name} />`;
+
   const chart = (/** @type {string} */ title, /** @type {string[]} */ series) => html`
     <${Chart} title=${title} series=${[series]} points=${points} intervalMs=${FAST_MS * 2} spanMs=${CHART_SPAN_MS} />`;
   return html`
-    <${Page} title=${name} parent=${["sinks", "Sinks"]} intro=${status?.endpoint} actions=${
+    <${Page} title=${name} parent=${["sinks", "Sinks"]} intro=${loaded.last?.endpoint} actions=${
       connectorActions("sink", name)
     }
-      badge=${status && html`<span id="status">${stateBadge(loaded.error ? undefined : status.state)}</span>`}>
+      badge=${loaded.last && html`<span id="status">${stateBadge(status?.state)}</span>`}>
       ${
         whenLoaded(loaded, (status) => html`
         ${status.error && html`<${Notice} tone="bad">${status.error}<//>`}
@@ -60,7 +64,7 @@ export function Sink({ name }) {
           chart("Lag in seconds", ["lag", "Lag"])
         }</div>`)
       }
-      <${BlockingRecords} sink=${name} />
+      ${can("viewer") && html`<${BlockingRecords} sink=${name} />`}
       <${DeadLetters} path=${path} count=${status?.dead} retryEffect="They are queued again as new records."
         column=${["Publisher", (/** @type {Api.DeadLetter} */ { record }) => clientLink(record?.client_id)]} />
     <//>`;

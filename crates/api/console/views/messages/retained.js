@@ -2,15 +2,19 @@
 
 import { query, request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
-import { ONCE, useQuery } from "../../api/polling.js";
+import { useQuery } from "../../api/polling.js";
+import { SEARCH_MS } from "../../api/search.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
 import { plural, time } from "../../ui/format.js";
 import { payloadPreview, ViewMessageButton } from "../../ui/message.js";
+import { noMatch, valuesOf } from "../../ui/no_match.js";
 import { Button, Card, clientLink, code, Page } from "../../ui/parts.js";
 import { html, useEffect } from "../../ui/preact.js";
 import { Store, useStore } from "../../ui/store.js";
 import { pagedTable } from "../../ui/table.js";
+
+const topics = valuesOf("retained", "retained", "topic");
 
 /** @param {{ filter: string, prefix?: string }} selection */
 async function clearAll(selection) {
@@ -50,12 +54,18 @@ function ClearProgress({ progress, controller }) {
   return html`<p role="status">${cleared > 0 && `Cleared ${plural(cleared, "message")} so far.`}</p>`;
 }
 
+/**
+ * In MQTT, a filter that starts with a wildcard matches no topic that starts with `$`.
+ * @type {(prefix?: string) => string}
+ */
+const defaultFilter = (prefix) => (prefix?.startsWith("$") ? `${prefix.split("/")[0]}/#` : "#");
+
 /** @param {Route} route */
 export function Retained({ params }) {
-  const selection = { filter: params.filter || "#", prefix: params.prefix };
-  const pages = useList("retained", { field: "retained", cursor: "cursor", params: selection, intervalMs: ONCE });
+  const selection = { filter: params.filter || defaultFilter(params.prefix), prefix: params.prefix };
+  const pages = useList("retained", { field: "retained", cursor: "cursor", params: selection, intervalMs: SEARCH_MS });
   // A separate request, so that counting neither delays the list nor repeats for each page.
-  const total = useQuery(`retained${query({ ...selection, limit: 1, count: true })}`, ONCE).data?.total;
+  const total = useQuery(`retained${query({ ...selection, limit: 1, count: true })}`, SEARCH_MS).data?.total;
   const clear = html`<${Button} needs="operator" kind="risky" disabled=${!pages.data || total === 0} onClick=${() =>
     clearAll(selection)}>Clear all<//>`;
   const filters = [
@@ -69,9 +79,17 @@ export function Retained({ params }) {
       } actions=${clear}>
         <${Filters} fields=${filters} params=${params} button="Search" />
         ${
+          /^[#+]/.test(selection.filter)
+          && html`<p class="soft">Topics that start with ${
+            code("$")
+          } are not listed or counted. To see them, enter their first level under “Topic starts with”, such as ${
+            code("$aws")
+          }.</p>`
+        }
+        ${
           pagedTable(pages, {
             label: "Retained messages",
-            empty: "No retained messages match.",
+            empty: noMatch("No retained messages match.", { filter: topics, prefix: topics }),
             key: (message) => message.topic,
             columns: [
               ["Topic", (message) => code(message.topic)],

@@ -6,12 +6,16 @@ import { useQuery } from "../../api/polling.js";
 import { SEARCH_MS, sortingOf } from "../../api/search.js";
 import { Filters } from "../../ui/form.js";
 import { duration, number, plural } from "../../ui/format.js";
+import { noMatch } from "../../ui/no_match.js";
 import { badge, Card, clientLink, code, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable, table } from "../../ui/table.js";
+import { topicFilters } from "./subscriptions.js";
 
 /** Shorter delays are shown in milliseconds. */
 const PRECISE_MS_MAX = 10_000;
+/** The node returns no more than this, and has no cursor. */
+const SLOW_SUBSCRIBERS_MAX = 1000;
 
 /** @type {Field[]} */
 const FILTERS = [
@@ -37,7 +41,7 @@ export function Subscriptions({ params }) {
           pagedTable(pages, {
             label: "Subscriptions",
             noun: "subscription",
-            empty: "No subscriptions match.",
+            empty: noMatch("No subscriptions match.", { text: topicFilters, filter: topicFilters }),
             sorting,
             columns: [
               ["Topic filter", (one) => html`${code(one.filter)} ${!one.active && badge("bad", "Suspended")}`, "wide"],
@@ -54,7 +58,9 @@ export function Subscriptions({ params }) {
 
 /** @param {Route} route */
 export function SlowSubscribers({ params }) {
-  const loaded = useQuery(`slow-subscribers${query({ min_delay_ms: params.min_delay_ms })}`);
+  const loaded = useQuery(
+    `slow-subscribers${query({ min_delay_ms: params.min_delay_ms, limit: SLOW_SUBSCRIBERS_MAX })}`,
+  );
   return html`
     <${Page} title="Slow subscribers" intro="The delay is the longest time that a connected client has needed to consume its backlog, now or in the last minute.">
       <${Card}>

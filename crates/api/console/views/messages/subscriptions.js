@@ -4,12 +4,15 @@ import { useList } from "../../api/paging.js";
 import { href } from "../../router.js";
 import { Filters } from "../../ui/form.js";
 import { number } from "../../ui/format.js";
+import { noMatch, valuesOf } from "../../ui/no_match.js";
 import { badge, Card, clientLink, code, Page } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
 import { RoutingCard } from "./routing.js";
 
 const MEMBERS_SHOWN_MAX = 20;
+
+export const topicFilters = valuesOf("topics", "topics", "filter");
 
 /** @param {Route} route */
 export function Topics({ params }) {
@@ -22,7 +25,7 @@ export function Topics({ params }) {
         ${
           pagedTable(pages, {
             label: "Topics",
-            empty: "No subscriptions match.",
+            empty: noMatch("No subscriptions match.", { prefix: topicFilters }),
             columns: [
               [
                 "Topic filter",
@@ -66,7 +69,9 @@ export function SharedGroups({ params }) {
         ${
           pagedTable(pages, {
             label: "Shared groups",
-            empty: "No shared subscriptions match.",
+            empty: noMatch("No shared subscriptions match.", {
+              prefix: valuesOf("shared-groups", "shared_groups", "group"),
+            }),
             columns: [
               ["Group", (one) => one.group],
               ["Topic filter", (one) => code(one.filter)],

@@ -5,6 +5,7 @@ import { can } from "../../api/permissions.js";
 import { useLoad, useQuery } from "../../api/polling.js";
 import { href, setParams } from "../../router.js";
 import { capitalize, number } from "../../ui/format.js";
+import { unknownParam } from "../../ui/no_match.js";
 import { Card, Empty, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { shareCell } from "../../ui/state_bar.js";
@@ -40,23 +41,31 @@ export function WorstSites({ fleets, params }) {
 
   const importHint = html` <a href=${href("devices", "import")}>Import a sheet</a> with a column such as “site”.`;
   const noLabels = html`<${Empty}>The devices of ${fleet} have no labels.${can("admin") && importHint}<//>`;
-  const rows = whenLoaded(counts, ({ values }) => table(values.filter(({ value }) => value), {
-    label: "Worst sites",
-    empty: `No device of ${fleet} has this label.`,
-    columns: [
-      [
-        capitalize(label ?? ""),
-        ({ value }) => html`<a href=${rollCallHref(fleet, { label, value })}>${value}</a>`,
+  const rows = whenLoaded(counts, ({ values, total }) => [
+    table(values.filter(({ value }) => value), {
+      label: "Worst sites",
+      empty: `No device of ${fleet} has this label.`,
+      columns: [
+        [
+          capitalize(label ?? ""),
+          ({ value }) => html`<a href=${rollCallHref(fleet, { label, value })}>${value}</a>`,
+        ],
+        [`Online in ${fleet}`, shareCell, "wide"],
+        ["Offline", ({ offline }) => number(offline), "number"],
+        ["Never connected", ({ never_connected }) => number(never_connected), "number"],
       ],
-      [`Online in ${fleet}`, shareCell, "wide"],
-      ["Offline", ({ offline }) => number(offline), "number"],
-      ["Never connected", ({ never_connected }) => number(never_connected), "number"],
-    ],
-  }));
+    }),
+    total > WORST_SHOWN
+    && html`<p class="soft">The worst ${WORST_SHOWN} of ${number(total)}. <a href=${
+      href("fleets", fleet, { by: label })
+    }>See the others</a></p>`,
+  ]);
 
   const isSite = label === undefined || label.toLowerCase() === "site";
   return html`
     <${Card} title=${isSite ? "Worst sites" : `Worst by ${label}`} id="sites" actions=${actions}>
+      ${unknownParam("fleet", "counted fleet", fleets.map((one) => one.fleet))}
+      ${unknownParam("by", "label", labels.last?.labels)}
       ${whenLoaded(labels, () => (label === undefined ? noLabels : rows))}
     <//>`;
 }
