@@ -5,6 +5,7 @@ What does not belong here: what a page of the console must show.
 """
 
 import base64
+import contextlib
 import json
 import tempfile
 from collections.abc import Iterator
@@ -72,6 +73,16 @@ class Browser:
         shot = self.driver.execute_cdp_cmd("Page.captureScreenshot", {"format": "png"})
         (self.pictures / f"{name}.png").write_bytes(base64.b64decode(shot["data"]))
         self._window(HEIGHT)
+
+    @contextlib.contextmanager
+    def failing(self, url_pattern: str) -> Iterator[None]:
+        """Makes the matching requests fail, as on a broken network."""
+        self.driver.execute_cdp_cmd("Network.enable", {})
+        self.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": [url_pattern]})
+        try:
+            yield
+        finally:
+            self.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
 
     def run(self, script, *arguments):
         return self.driver.execute_script(script, *arguments)

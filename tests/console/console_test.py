@@ -8,6 +8,7 @@ from pathlib import Path
 from selenium.webdriver.common.keys import Keys
 
 import large_fleet
+import outages
 import scenarios
 from browser import Browser
 from checks import Checks
@@ -41,6 +42,13 @@ def run(context, scenario):
     print(f"console: {time.monotonic() - started:5.1f} s  {scenario.__name__.replace('_', ' ')}", flush=True)
 
 
+def chosen_scenarios():
+    if sys.argv[3:] == ["outages"]:
+        return [outages.marks_every_page]
+
+    return [*(() if large_fleet.IS_SIZED else scenarios.ALL), large_fleet.shows_a_large_fleet]
+
+
 def main():
     program, axe = str(Path(sys.argv[1]).resolve()), Path(sys.argv[2]).read_text()
     SCREENSHOTS.mkdir(parents=True, exist_ok=True)
@@ -52,9 +60,8 @@ def main():
         Browser(SCREENSHOTS) as browser,
     ):
         context = Context(nodes, browser, axe)
-        for scenario in () if large_fleet.IS_SIZED else scenarios.ALL:
+        for scenario in chosen_scenarios():
             run(context, scenario)
-        run(context, large_fleet.shows_a_large_fleet)
     print(f"console: passed; the screenshots are in {SCREENSHOTS}")
 
 

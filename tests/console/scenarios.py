@@ -9,14 +9,19 @@ import urllib.request
 
 from selenium.webdriver.common.keys import Keys
 
+import actions
 import administration
 import device_page
 import fleets
 import kafka
 import lists
 import monitoring
+import outages
+import scopes
+import searches
 import sheets
 import shell
+import statements
 import webhook
 from calls import calls_a_device
 from devices import Device
@@ -426,13 +431,13 @@ def respects_roles(t):
     browser.click("API token")
     browser.fill("main", token=t.token + Keys.ENTER)
     browser.shows("table", "VIN0000000")
-    assert not browser.find_button("Kick VIN0000000", "main").is_enabled()
+    assert not browser.find_button("Kick VIN0000000", "main")
     browser.sign_out()
     t.sign_in("operator")
     browser.shows("table", "VIN0000000")
     assert browser.find_button("Kick VIN0000000", "main").is_enabled()
     browser.go("users")
-    assert not browser.find_button("Create user", "main").is_enabled()
+    assert not browser.find_button("Create user", "main")
 
 
 def shows_the_api_page(t):
@@ -442,17 +447,6 @@ def shows_the_api_page(t):
     awaited("every call is shown", lambda: len(t.browser.all("details")) == calls)
     t.checks.view("api")
     t.browser.open(t.nodes[0].url)
-
-
-def never_shows_unknown_as_offline(t):
-    t.browser.go("clients/VIN0000000")
-    t.browser.shows("#status", "Online")
-    for node in t.nodes[1:]:
-        node.kill()
-    t.browser.shows("#status", "Unknown")
-    t.nodes[0].kill()
-    t.browser.shows("[role=alert]", "cannot be reached")
-    t.browser.shows("#status", "Unknown")
 
 
 def explains_broadcast_subscriptions(t):
@@ -497,6 +491,10 @@ ALL = (
     *shell.ALL,
     *fleets.ALL,
     *sheets.ALL,
+    *statements.ALL,
+    *actions.ALL,
+    *searches.ALL,
+    scopes.offers_a_token_only_what_its_scopes_allow,
     shows_every_view,
     drains_a_node,
     rebalances,
@@ -504,6 +502,7 @@ ALL = (
     monitoring.remembers_a_crashed_node,
     respects_roles,
     shows_the_api_page,
-    never_shows_unknown_as_offline,
+    outages.shows_no_node_as_serving_without_a_quorum,
+    outages.never_shows_unknown_as_offline,
     explains_broadcast_subscriptions,
 )

@@ -53,7 +53,7 @@ def leads_with_the_devices(t: Context) -> None:
 def suggests_devices_fleets_and_pages(t: Context) -> None:
     browser = t.browser
     browser.keys("/", "lamp")
-    for text in "lamp-1\nOnline", "lamp-3\nOffline", "lamp-4\nDevice", "lamps\nFleet":
+    for text in "lamp-1\nOnline", "lamp-3\nOffline", "lamp-4\nNever connected", "lamps\nFleet":
         browser.shows("#suggestions", text)
     t.checks.view("search")
     browser.keys(Keys.DOWN, Keys.DOWN, Keys.ENTER)
