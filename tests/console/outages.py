@@ -25,19 +25,14 @@ NO_DATA = {
     "test-client": ".empty",
     "trace": ".empty",
 }
-# A node without a quorum still reports these, and names the nodes that are missing.
-OWN_REPORTS = {
-    "overview": "#critical *, #alarms *",
-    "alarms": "#active *",
-    "cluster": "#fault-tolerance *, #resources *",
-    "listeners": "table",
-    "authenticators": "table, .badge",
-}
-ALARM_COUNT = "[href='#/alarms'] .count"
-UNMARKED = """const [facts, exempt] = arguments;
-const banner = document.querySelector('#outage')?.getBoundingClientRect();
-const unmarked = [...document.querySelectorAll(facts)].filter((one) => !one.closest('.stale') && !one.matches(exempt));
-return [...(banner?.top >= 0 ? [] : ['no banner']), ...unmarked.map((one) => one.outerHTML.slice(0, 120))]"""
+# Without a quorum, a node still makes current reports. They count as current only if they mention the outage.
+UNMARKED = """const [facts, exempt, hasNode] = arguments;
+const reportsOutage = (one) => one.matches(`[href='#/alarms'] .count`)
+  || /no response from|no quorum/i.test(one.closest('.loaded')?.innerText);
+const isMarked = (one) => one.closest('.stale') || one.matches(exempt) || (hasNode && reportsOutage(one));
+const unmarked = [...document.querySelectorAll(facts)].filter((one) => !isMarked(one));
+const hasBanner = document.querySelector('#outage')?.getBoundingClientRect().top >= 0;
+return [...(hasBanner ? [] : ['no banner']), ...unmarked.map((one) => one.outerHTML.slice(0, 120))]"""
 
 RESOURCES = {
     "history/default": {"filters": ["ovens/#"], "connections": True},
@@ -52,8 +47,8 @@ DETAILS = ("fleets/ovens", "fleets/ovens/roll-call", "clients/oven-1", "sinks/co
 
 def expect_marked(t: Context, route: str, fail: Callable[[], None], has_node: bool) -> float:
     """Causes an outage, and returns the seconds until the open page has marked all its data."""
-    exempt = [".loading", NO_DATA.get(route), *((OWN_REPORTS.get(route), ALARM_COUNT) if has_node else ())]
-    unmarked = lambda: t.browser.run(UNMARKED, FACTS, ", ".join(filter(None, exempt)))  # noqa: E731
+    exempt = NO_DATA.get(route, ".loading")
+    unmarked = lambda: t.browser.run(UNMARKED, FACTS, exempt, has_node)  # noqa: E731
 
     started = time.monotonic()
     fail()

@@ -43,7 +43,7 @@ def finds_a_device_that_never_connected(t: Context) -> None:
     browser.go("clients?text=4711")
     browser.shows("#never-connected", NEW_DEVICE)
     t.checks.view("clients-never-connected")
-    browser.click(NEW_DEVICE)
+    browser.click(NEW_DEVICE, "#never-connected")
     browser.shows("#summary", "Never connected")
     t.call("DELETE", f"device-identities/{NEW_DEVICE}")
 

@@ -120,11 +120,11 @@ def finds_retained_topics_that_start_with_a_dollar(t: Context) -> None:
 
 def does_not_call_a_dead_letter_dropped(t: Context) -> None:
     source = {"type": "mqtt", "url": f"mqtt://127.0.0.1:{t.nodes[0].mqtt}", "username": "client", "password": PASSWORD}
-    t.call("PUT", "sources/relay", source | {"filters": ["relay/in"], "topic": "relay/${payload.to}"})
+    t.call("PUT", "sources/relay", source | {"filters": ["relay/in"], "topic": "relay/p2p/absent"})
     awaited("the source has subscribed", lambda: t.call("GET", "topics?prefix=relay/in")["topics"])
 
-    # A topic must not contain a wildcard.
-    t.call("POST", "messages", {"topic": "relay/in", "payload": '{"to":"#"}', "qos": 1})
+    # A point-to-point message fails if its client has no session.
+    t.call("POST", "messages", {"topic": "relay/in", "payload": "1", "qos": 1})
     t.browser.go("sources/relay")
     t.browser.shows(".figures", "Dead letters\n1\n")
     assert "Dropped" not in t.browser.text("main")

@@ -11,8 +11,8 @@ const CHECK_TIMEOUT_MS = 6000;
 
 /** @typedef {{ kind: "unreachable" | "no_quorum", detail: string, since: number }} Outage */
 
-/** `recoveries` counts the outages that have ended. Data that was loaded before the last one is not current. */
-export const health = new Store({ outage: /** @type {Outage | null} */ (null), recoveries: 0 });
+/** `epoch` increases when an outage begins or ends. Data that was loaded in an earlier epoch is not current. */
+export const health = new Store({ outage: /** @type {Outage | null} */ (null), epoch: 0 });
 
 /**
  * Returns the node's description of a missing quorum, using a call that the credential may make.
@@ -46,11 +46,13 @@ async function check(signal) {
 
 /** @param {Omit<Outage, "since"> | null} found */
 function record(found) {
-  const { outage, recoveries } = health.value;
+  const { outage, epoch } = health.value;
   if (found?.detail === outage?.detail) return;
 
-  if (found) health.set({ outage: { ...found, since: outage?.since ?? Date.now() }, recoveries });
-  else health.set({ outage: null, recoveries: recoveries + 1 });
+  health.set({
+    outage: found && { ...found, since: outage?.since ?? Date.now() },
+    epoch: found?.kind === outage?.kind ? epoch : epoch + 1,
+  });
 }
 
 /** Keeps `health` current while the component is mounted and the tab is visible. */

@@ -7,7 +7,7 @@ import { ApiError, changes, request } from "./http.js";
 
 export const FAST_MS = 2000;
 const NORMAL_MS = 5000;
-/** Loads only when the view opens, after a change and after an outage. It is for data that cannot become outdated. */
+/** Loads only when the view opens, after a change, and when an outage begins or ends. */
 export const ONCE = Infinity;
 /** The pause is at least this many times the duration of the last load, so that open tabs cannot keep a node busy. */
 const IDLE_FACTOR = 4;
@@ -15,7 +15,7 @@ const PAUSE_MAX_MS = 10_000;
 /** Data is no longer current once its refresh is this late. */
 const OVERDUE_MS = 8000;
 /** The node answers these calls itself and names the nodes that are missing, so they are current without a quorum. */
-const WITHOUT_QUORUM = ["alarms", "fault-tolerance", "node-status"];
+const WITHOUT_QUORUM = ["alarms", "node-status"];
 
 export const tabVisible = () => document.visibilityState === "visible";
 
@@ -24,7 +24,7 @@ export const isNotFound = (error) => error instanceof ApiError && error.status =
 
 /**
  * @template T
- * @typedef {Omit<Loaded<T>, "data"> & { key: string | null, recoveries?: number, isOverdue?: boolean }} State
+ * @typedef {Omit<Loaded<T>, "data"> & { key: string | null, epoch?: number, isOverdue?: boolean }} State
  */
 
 /**
@@ -37,7 +37,7 @@ export const isNotFound = (error) => error instanceof ApiError && error.status =
 export function useLoad(key, load, intervalMs = NORMAL_MS) {
   const [state, setState] = useState(/** @type {State<T>} */ ({ key }));
   const change = useStore(changes);
-  const { outage, recoveries } = useStore(health);
+  const { outage, epoch } = useStore(health);
 
   useEffect(() => {
     if (key === null) return;
@@ -56,7 +56,7 @@ export function useLoad(key, load, intervalMs = NORMAL_MS) {
       const started = performance.now();
       try {
         const last = await load(signal);
-        if (!signal.aborted) setState({ key, last, loadedAt: Date.now(), recoveries });
+        if (!signal.aborted) setState({ key, last, loadedAt: Date.now(), epoch });
       } catch (error) {
         // A deleted object has no last state to show.
         if (!signal.aborted) setState((old) => ({ ...(old.key === key && !isNotFound(error) && old), key, error }));
@@ -77,13 +77,13 @@ export function useLoad(key, load, intervalMs = NORMAL_MS) {
       clearTimeout(timer);
       clearTimeout(deadline);
     };
-  }, [key, change, recoveries]);
+  }, [key, change, epoch]);
 
   if (key === null || state.key !== key) return {};
 
   const { last, loadedAt, error, isOverdue } = state;
   const isConfirmed = !outage || (outage.kind === "no_quorum" && WITHOUT_QUORUM.includes(key));
-  const isCurrent = isConfirmed && !error && !isOverdue && state.recoveries === recoveries;
+  const isCurrent = isConfirmed && !error && !isOverdue && state.epoch === epoch;
   return { data: isCurrent ? last : undefined, last, loadedAt, error };
 }
 

@@ -100,7 +100,7 @@ export function Clients({ params }) {
           pagedTable(pages, {
             label: "Clients",
             noun: "client",
-            empty: noMatch("No clients match.", {
+            empty: noMatch("No client that has connected matches.", {
               text: similarDeviceIds,
               prefix: similarDeviceIds,
               username: usernames,

@@ -48,8 +48,11 @@ export function Timeline({ id, recent, online }) {
     (signal) => loadHistory(id, spanMs, requests, signal),
     HISTORY_INTERVAL_MS,
   );
-  const isRecent = (/** @type {Api.PresenceEventData} */ event) =>
-    recent.some((one) => Math.abs(one.connected_at - (event.connected_at ?? 0)) < CLOCK_TOLERANCE_MS);
+  // The port tells apart the connections of a client that reconnects several times in a second.
+  const isRecent = (/** @type {Api.PresenceEventData} */ { connected_at, peername }) =>
+    recent.some((one) =>
+      one.address === (peername ?? one.address) && Math.abs(one.connected_at - (connected_at ?? 0)) < CLOCK_TOLERANCE_MS
+    );
   const older = (history?.events ?? []).filter((event) =>
     event.disconnected_at && event.connected_at && !isRecent(event)
   )

@@ -200,9 +200,9 @@ export function RollCall({ name, params }) {
   const selection = label && value !== undefined ? { label, value } : {};
   const labels = useQueryIf(Boolean(name && label), `fleets/${segment(name)}/labels`, SCAN_MS).last?.labels;
   const filter = selection.label && html`
-    <${Notice}>Only devices ${value ? `with ${label}=${value}` : `without the label ${label}`}. <a href=${
+    <${Notice}><p>Only devices ${value ? `with ${label}=${value}` : `without the label ${label}`}. <a href=${
       rollCallHref(name)
-    }>Show all</a><//>`;
+    }>Show all</a></p><//>`;
 
   let content = html`<${Card}><${Empty}>Choose a fleet, or a CSV, .xlsx or .ods file with client ids.<//><//>`;
   if (name) {
