@@ -31,7 +31,7 @@ def searches_and_sorts_clients(t) -> None:
     shows_ids(t, "x-Pump-01", "x-Pump-00")
     for criterion in ("address=192.0.2.0/24", "changed=before-1440", "changed=between&to=2020-01-01T00:00"):
         browser.go(f"clients?{criterion}")
-        browser.shows("main", "No clients match.")
+        browser.shows("main", "No client that has connected matches.")
 
 
 def pages_lists_on_a_phone(t) -> None:

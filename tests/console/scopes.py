@@ -37,7 +37,7 @@ def offered(t: Context, limits: dict, details: tuple[str, ...]) -> tuple[list[st
         buttons.update(browser.run(BUTTONS))
     for route in details:
         browser.go(route)
-        assert browser.all(".loaded, #rule"), f"{route} shows nothing"
+        assert browser.all(".figures, #summary, #rule"), f"{route} shows nothing"
         buttons.update(browser.run(BUTTONS))
 
     denied = [line for line in browser.errors() if "status of 403" in line]

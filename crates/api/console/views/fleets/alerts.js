@@ -19,12 +19,12 @@ import { currentSiteCount, useSiteCounts } from "./site_counts.js";
 /** @typedef {import("./site_counts.js").SiteCounts} SiteCounts */
 
 /**
- * The text of an alert about several devices has their number at the time it was raised.
+ * An alert's text, with its count or duration, does not change after it is raised.
  * @type {(alert: Api.Alert, sites?: SiteCounts) => Html}
  */
 const openDetails = (alert, sites) => [
   currentSiteCount(alert, sites),
-  !alert.client_id && "When raised: ",
+  "When raised: ",
   detailsCell(alert),
 ];
 
