@@ -24,6 +24,8 @@ DEVICES = int(os.environ.get("ROLLCALL_FLEET_DEVICES", "120"))
 OFFLINE = DEVICES // 10
 ONLINE = DEVICES - OFFLINE
 FLAPPING = 3
+# More than a device's page shows at first.
+QUEUED = 25
 LOAD_S_MAX = 5
 RESOURCES = {
     "fleets/trucks": {"client_ids": ["truck-*"], "remark": "All delivery trucks"},
@@ -95,6 +97,16 @@ def shows_exact_totals(t: Context) -> None:
         awaited(f"{route} has {total}", lambda total=total: browser.text(".total").startswith(total))
 
 
+def continues_a_cut_queue(t: Context, node: Node) -> None:
+    for _ in range(QUEUED):
+        node.call("POST", "messages", {"topic": "trucks/truck-00001/route", "payload": "stop", "qos": 1})
+
+    t.browser.go("clients/truck-00001")
+    t.browser.shows("#queue", f"The oldest 20 of {QUEUED} messages.")
+    t.browser.click("Show more", "#queue")
+    awaited("every message has a row", lambda: len(t.browser.all("#queue tbody tr")) == QUEUED)
+
+
 def tours_every_page(t: Context, node: Node) -> None:
     browser, dispatcher = t.browser, Device("dispatcher", node)
     for number in range(1, 61):
@@ -121,5 +133,6 @@ def shows_a_large_fleet(t: Context) -> None:
         t.browser.open(nodes.all[0].url)
         t.sign_in("admin")
         shows_exact_totals(t)
+        continues_a_cut_queue(t, nodes.all[0])
         if IS_SIZED:
             tours_every_page(t, nodes.all[0])

@@ -1,7 +1,7 @@
 // The menu of sections with its badges, and the tabs of the current section.
 
 import { can } from "./api/permissions.js";
-import { useQueryIf } from "./api/polling.js";
+import { isStale, useQueryIf } from "./api/polling.js";
 import { number } from "./ui/format.js";
 import { icon } from "./ui/icons.js";
 import { html } from "./ui/preact.js";
@@ -16,8 +16,8 @@ const BADGES_MS = 10_000;
  * A count that could not be refreshed shows as a question mark, because no badge would mean that all is well.
  * @type {(loaded: Loaded<unknown>, count: number, tone: Tone, meaning: string) => Html}
  */
-function countBadge({ data, last, error }, count, tone, meaning) {
-  if (!data && (last || error)) return html`<span class="count plain" title="Unknown">?</span>`;
+function countBadge(loaded, count, tone, meaning) {
+  if (isStale(loaded)) return html`<span class="count plain" title="Unknown">?</span>`;
   return count > 0 && html`<span class="count ${tone}">${number(count)}<span class="unseen"> ${meaning}</span></span>`;
 }
 

@@ -2,7 +2,7 @@
 
 import { Store } from "../ui/store.js";
 import { parseJson, readJson } from "./json.js";
-import { session, signOut } from "./session.js";
+import { isChangingPassword, session, signOut } from "./session.js";
 
 const REQUEST_TIMEOUT_MS = 15_000;
 /** Longer than the time that a node allows a search or a connection test. */
@@ -127,7 +127,7 @@ export async function open(
   }
   if (response.ok) return response;
   const gatewayError = fromGateway(response);
-  if (response.status === 401 && credential && credential === session.value.credential) {
+  if (response.status === 401 && credential && credential === session.value.credential && !isChangingPassword()) {
     signOut(gatewayError?.message ?? "Your credentials are no longer valid. Sign in again.");
   }
   if (gatewayError) throw gatewayError;

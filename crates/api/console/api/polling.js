@@ -23,6 +23,12 @@ export const tabVisible = () => document.visibilityState === "visible";
 export const isNotFound = (error) => error instanceof ApiError && error.status === 404;
 
 /**
+ * Returns true if there is no current data, other than because the first load is in progress.
+ * @type {(loaded: Loaded<unknown>) => boolean}
+ */
+export const isStale = ({ data, last, error }) => data === undefined && (last !== undefined || Boolean(error));
+
+/**
  * @template T
  * @typedef {Omit<Loaded<T>, "data"> & { key: string | null, epoch?: number, isOverdue?: boolean }} State
  */

@@ -46,6 +46,20 @@ export function keep(credential) {
   session.set({ credential, reason: "" });
 }
 
+let passwordChanges = 0;
+
+/** Between the change of the user's own password and its response, other requests are rejected with the old one. */
+export const isChangingPassword = () => passwordChanges > 0;
+
+/**
+ * Runs a change that may replace the session's password, and keeps a rejected request from ending the session.
+ * @type {<T>(change: () => Promise<T>) => Promise<T>}
+ */
+export function whileChangingPassword(change) {
+  passwordChanges++;
+  return change().finally(() => passwordChanges--);
+}
+
 /** @param {string} reason */
 export function signOut(reason) {
   sessionStorage.clear();

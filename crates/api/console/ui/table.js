@@ -102,7 +102,7 @@ function onePage(rows, { label, empty, key, columns, sorting }, first = 0) {
  * @param {{ onContinue?: (() => void) | false, children: Html }} props
  */
 export const CutList = ({ onContinue, children }) => html`
-  <div class="row spread cut">
+  <div class="row spread">
     <p class="soft">${children}</p>
     ${onContinue && html`<button type="button" onClick=${onContinue}>Show more</button>`}
   </div>`;

@@ -4,7 +4,7 @@ import { CREATE_ONLY, query, readForUpdate, request, segment } from "../../api/h
 import { useList } from "../../api/paging.js";
 import { can } from "../../api/permissions.js";
 import { useQuery } from "../../api/polling.js";
-import { passwordCredential, ROLES, session } from "../../api/session.js";
+import { passwordCredential, ROLES, session, whileChangingPassword } from "../../api/session.js";
 import { loadRole } from "../../api/sign_in.js";
 import { replaceInAllTabs } from "../../api/tabs.js";
 import { href } from "../../router.js";
@@ -68,7 +68,7 @@ export function changeOwnPassword({ name, role }) {
       { name: "repeated", label: "Repeat the password", type: "password", required: true },
       OVERLAP_FIELD,
     ],
-    async submit({ password, repeated, overlap_s }) {
+    submit: ({ password, repeated, overlap_s }) => whileChangingPassword(async () => {
       if (password !== repeated) throw new Error("The passwords differ.");
       await request(`users/${segment(name ?? "")}/password`, {
         method: "PUT",
@@ -76,7 +76,7 @@ export function changeOwnPassword({ name, role }) {
       });
       replaceInAllTabs({ ...passwordCredential(name ?? "", password), role });
       return "Changed your password.";
-    },
+    }),
   });
 }
 
@@ -115,7 +115,7 @@ async function edit(existing) {
       ...(role === "client" ? [ALLOW_WEAK_FIELD] : []),
     ],
     initial: user ?? { role: "client" },
-    async submit({ username, password, role, allow_weak, overlap_s }) {
+    submit: ({ username, password, role, allow_weak, overlap_s }) => whileChangingPassword(async () => {
       const body = { role, password: password || undefined, reject_weak_password: !(allow_weak && role === "client") };
       await request(`users/${segment(username)}`, {
         method: "PUT",
@@ -127,7 +127,7 @@ async function edit(existing) {
         else await loadRole();
       }
       return `Saved user ${username}.`;
-    },
+    }),
   });
 }
 

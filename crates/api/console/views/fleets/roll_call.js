@@ -3,10 +3,10 @@
 import { query, request, segment, send } from "../../api/http.js";
 import { readJson } from "../../api/json.js";
 import { usePages } from "../../api/paging.js";
-import { ONCE, useLoad, useQuery, useQueryIf } from "../../api/polling.js";
+import { isStale, ONCE, useLoad, useQuery, useQueryIf } from "../../api/polling.js";
 import { navigate } from "../../router.js";
 import { ago, disconnectReason, NONE, number, plural, time, words } from "../../ui/format.js";
-import { noMatch, unknownParam } from "../../ui/no_match.js";
+import { MissingResource, noMatch, unknownParam } from "../../ui/no_match.js";
 import { badge, Button, Card, clientLink, Empty, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 import { stateBar } from "../../ui/state_bar.js";
@@ -96,26 +96,25 @@ function noDevices(fleet, { label, value }) {
 /** @param {{ roster: Roster, selection: Selection }} props */
 function Result({ roster, selection }) {
   // The summary comes with each page, so that both show the same moment.
-  const [report, setReport] = useState(/** @type {Api.RollCall | null} */ (null));
+  const [summary, setSummary] = useState(/** @type {Loaded<Api.RollCall>} */ ({}));
   const pages = usePages("missing", async (after, limit, signal) => {
     const found = await readRollCall(roster, { ...selection, after, limit }, signal);
-    setReport(found);
+    setSummary({ last: found, loadedAt: Date.now() });
     return { items: found.missing, next: found.next };
   }, SCAN_MS);
 
+  // The summary stays while the next page loads.
+  const report = summary.last;
+  const loaded = { ...summary, data: isStale(pages) ? undefined : report };
   const exportButton = html`<${Button} onClick=${() => exportCsv(roster, selection)}>Export CSV<//>`;
   const empty = report?.devices === 0 ? noDevices(roster.name, selection) : "No device is missing.";
-  return whenLoaded(pages, () => html`
-    ${report && summaryCard(report)}
+
+  return html`
+    ${report && whenLoaded(loaded, summaryCard)}
     <${Card} title="Missing devices" id="missing" actions=${exportButton}>
-      ${
-        pagedTable(
-          { ...pages, error: undefined },
-          { label: "Missing devices", empty, key: ({ client_id }) => client_id, columns: COLUMNS },
-        )
-      }
+      ${pagedTable(pages, { label: "Missing devices", empty, key: ({ client_id }) => client_id, columns: COLUMNS })}
     <//>
-    ${report && report.never_connected_users > 0 && userCard(report)}`);
+    ${report && report.never_connected_users > 0 && whenLoaded(loaded, userCard)}`;
 }
 
 /** @type {(error: Api.SheetError) => string} */
@@ -172,7 +171,8 @@ function SheetResult({ file }) {
  * @param {Pick<Route, "name" | "params">} route
  */
 export function RollCall({ name, params }) {
-  const fleets = useQuery("fleets").last?.items ?? [];
+  const loadedFleets = useQuery("fleets");
+  const fleets = loadedFleets.last?.items ?? [];
   const [sheet, setSheet] = useState(/** @type {{ file: File, serial: number } | null} */ (null));
 
   const chooseSheet = (/** @type {any} */ event) => {
@@ -199,6 +199,10 @@ export function RollCall({ name, params }) {
   const value = params.lacking ? "" : params.value;
   const selection = label && value !== undefined ? { label, value } : {};
   const labels = useQueryIf(Boolean(name && label), `fleets/${segment(name)}/labels`, SCAN_MS).last?.labels;
+  if (name && !sheet && loadedFleets.data?.items.every((fleet) => fleet.name !== name)) {
+    return html`<${MissingResource} kind="fleets" noun="fleet" name=${name} />`;
+  }
+
   const filter = selection.label && html`
     <${Notice}><p>Only devices ${value ? `with ${label}=${value}` : `without the label ${label}`}. <a href=${
       rollCallHref(name)
