@@ -7,7 +7,7 @@ import { ApiError, changes, request } from "./http.js";
 
 export const FAST_MS = 2000;
 const NORMAL_MS = 5000;
-/** Loads only when the view opens, after a change, and when an outage begins or ends. */
+/** Loads when the view opens, after a change, when an outage begins or ends, and after a transient failure. */
 export const ONCE = Infinity;
 /** The pause is at least this many times the duration of the last load, so that open tabs cannot keep a node busy. */
 const IDLE_FACTOR = 4;
@@ -16,11 +16,16 @@ const PAUSE_MAX_MS = 10_000;
 const OVERDUE_MS = 8000;
 /** The node answers these calls itself and names the nodes that are missing, so they are current without a quorum. */
 const WITHOUT_QUORUM = ["alarms", "node-status"];
+const TRANSIENT_STATUSES = [429, 502, 503, 504];
 
 export const tabVisible = () => document.visibilityState === "visible";
 
 /** @type {(error: unknown) => boolean} */
 export const isNotFound = (error) => error instanceof ApiError && error.status === 404;
+
+/** @type {(error: unknown) => boolean} */
+const isTransient = (error) =>
+  error instanceof ApiError && (error.code === "unreachable" || TRANSIENT_STATUSES.includes(error.status));
 
 /**
  * Returns true if there is no current data, other than because the first load is in progress.
@@ -60,19 +65,21 @@ export function useLoad(key, load, intervalMs = NORMAL_MS) {
 
     const run = async () => {
       const started = performance.now();
+      let repeatMs = intervalMs;
       try {
         const last = await load(signal);
         if (!signal.aborted) setState({ key, last, loadedAt: Date.now(), epoch });
       } catch (error) {
+        if (intervalMs === ONCE && isTransient(error)) repeatMs = NORMAL_MS;
         // A deleted object has no last state to show.
         if (!signal.aborted) setState((old) => ({ ...(old.key === key && !isNotFound(error) && old), key, error }));
       }
 
       clearTimeout(deadline);
-      if (signal.aborted || intervalMs === ONCE) return;
+      if (signal.aborted || repeatMs === ONCE) return;
 
       const durationMs = performance.now() - started;
-      const pauseMs = Math.max(intervalMs, Math.min(durationMs * IDLE_FACTOR, PAUSE_MAX_MS));
+      const pauseMs = Math.max(repeatMs, Math.min(durationMs * IDLE_FACTOR, PAUSE_MAX_MS));
       timer = setTimeout(runIfVisible, pauseMs);
       deadline = setTimeout(markOverdue, pauseMs + durationMs + OVERDUE_MS);
     };
