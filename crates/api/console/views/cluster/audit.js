@@ -15,7 +15,7 @@ const RECORDS_MAX = 1000;
 
 /** @type {Field[]} */
 const FILTERS = [
-  { name: "text", label: "Any column contains" },
+  { name: "text", label: "Contains" },
   { name: "by", label: "User is" },
   { name: "action", label: "Actions", placeholder: "Put user, Delete user" },
   { name: "object", label: "Object contains" },
