@@ -103,8 +103,8 @@ def never_shows_unknown_as_offline(t: Context) -> None:
     t.browser.go("clients/VIN0000000")
     t.browser.shows("#status", "Unknown")
 
-    expect_marked(t, "clients/VIN0000000", t.nodes[0].kill, has_node=False)
-    t.browser.shows("#outage", "cannot be reached")
+    t.nodes[0].kill()
+    t.browser.shows("#outage", "cannot be reached", MARKED_S_MAX)
     t.browser.shows("#status", "Unknown")
 
 
