@@ -57,12 +57,12 @@ export function MessageTrace({ name: id, params }) {
         message && html`
         <${Card} title="Message">
           ${
-            messageDetails(message, [
+            whenLoaded({ ...loaded, error: undefined }, () => messageDetails(message, [
               ["Published", preciseTime(message.at)],
               ["Publisher", clientLink(message.client_id)],
               ["User", message.username],
               ["Address", code(message.address)],
-            ])
+            ]))
           }
         <//>`
       }
