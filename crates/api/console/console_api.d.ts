@@ -302,6 +302,7 @@ declare namespace Api {
     "presence"?: Api.ClientPresence | null;
     "queue"?: Api.Queue | null;
     "refusals": Array<Api.Refusal>;
+    "registered"?: boolean;
     "session"?: Api.Session | null;
     "subscriptions": Array<Api.Subscription>;
     "unavailable": Array<string>;
@@ -361,6 +362,7 @@ declare namespace Api {
     "next"?: string | null;
     "online_ms"?: number | null;
     "online_share"?: number | null;
+    "records_begin_at"?: number | null;
   };
   type DeadLetter = {
     "failed_at": number;
@@ -1087,6 +1089,7 @@ declare namespace Api {
   type Messages = {
     "messages": Array<Api.Record>;
     "next"?: string | null;
+    "records_begin_at"?: number | null;
   };
   type MissingDevice = {
     "client_id": string;
@@ -1476,6 +1479,7 @@ declare namespace Api {
   type Recipient = {
     "client_id": string;
     "reason"?: string | null;
+    "reason_is_inferred"?: boolean;
     "result": string;
     "steps": Array<Api.TraceStep>;
   };

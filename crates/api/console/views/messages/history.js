@@ -34,6 +34,7 @@ export function History({ params }) {
   const { topic, client_id, where } = params;
   // All pages of one search use the same start time.
   const from = useRef(0);
+  const recordsBeginAt = useRef(/** @type {number | null | undefined} */ (null));
   /** @type {Pages<Api.Record>} */
   const pages = usePages(
     JSON.stringify([params, useStore(changes), Boolean(setting)]),
@@ -46,6 +47,8 @@ export function History({ params }) {
           signal,
         },
       );
+      if (cursor === null) recordsBeginAt.current = page.records_begin_at;
+
       return { items: page.messages, next: page.next };
     },
     ONCE,
@@ -62,6 +65,12 @@ export function History({ params }) {
             ? html`<${Empty}>The history is off. Turn it on to record messages and connections.<//>`
             : html`
           <${Filters} fields=${FILTERS} params=${params} button="Search" />
+          ${
+            pages.data && recordsBeginAt.current
+            && html`<p class="soft">The history begins at ${
+              preciseTime(recordsBeginAt.current)
+            }, within this time range.</p>`
+          }
           ${
             pagedTable(pages, {
               label: "Messages",

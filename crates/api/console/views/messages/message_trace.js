@@ -13,6 +13,12 @@ const RECIPIENTS_SHOWN_MAX = 200;
 /** @type {Record<string, Tone>} */
 const TONES = { acknowledged: "good", sent: "good", dropped: "bad", refused: "bad", not_sent: "warn" };
 
+/** @param {Api.Recipient} recipient */
+function reasonOf({ reason, reason_is_inferred }) {
+  if (!reason) return NONE;
+  return reason_is_inferred ? `${words(reason)} (inferred from the current session)` : words(reason);
+}
+
 /** @param {Route} route */
 export function MessageTrace({ name: id, params }) {
   const loaded = useQuery(`messages/${segment(id)}/trace${query({ client_id: params.client_id })}`, ONCE);
@@ -38,7 +44,7 @@ export function MessageTrace({ name: id, params }) {
               columns: [
                 ["Client id", (one) => clientLink(one.client_id)],
                 ["Result", (one) => badge(TONES[one.result] ?? "plain", words(one.result))],
-                ["Reason", (one) => (one.reason ? words(one.reason) : NONE)],
+                ["Reason", (one) => reasonOf(one)],
                 [
                   "Steps",
                   (one) =>
@@ -49,7 +55,7 @@ export function MessageTrace({ name: id, params }) {
           }
           ${
             recipients.length > RECIPIENTS_SHOWN_MAX
-            && html`<p class="soft">The first ${RECIPIENTS_SHOWN_MAX} of ${recipients.length} recipients.</p>`
+            && html`<p class="soft">The first ${RECIPIENTS_SHOWN_MAX} of ${recipients.length} recipients. Enter a client id above to see another.</p>`
           }`)
         }
       <//>

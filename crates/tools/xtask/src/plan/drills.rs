@@ -73,9 +73,13 @@ pub(crate) fn console() -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| step.name == "build");
     steps.push(console_drill());
-    let mut sign_on = Step { name: "single sign-on", ..console_drill() };
-    sign_on.arguments.push("sso".to_owned());
-    steps.push(sign_on);
+
+    for (name, argument) in [("single sign-on", "sso"), ("console outages", "outages")] {
+        let mut drill = Step { name, ..console_drill() };
+        drill.arguments.push(argument.to_owned());
+        steps.push(drill);
+    }
+
     steps
 }
 

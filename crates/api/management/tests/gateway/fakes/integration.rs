@@ -116,7 +116,7 @@ impl DeviceIdentities for Unconfigured {
     }
 
     async fn get(&self, _: &ClientId) -> Result<Option<Identity>, IdentitiesUnavailable> {
-        Err(IdentitiesUnavailable)
+        Ok(None)
     }
 
     async fn usage(&self, _: &ClientId) -> Result<ClientIdUsage, IdentitiesUnavailable> {

@@ -134,7 +134,7 @@ fn an_unknown_client_is_empty_and_a_failed_part_is_unavailable() {
 
     let mut expected = json!({
         "client_id": "new", "presence": null, "connection": null, "session": null, "subscriptions": [], "will": null,
-        "queue": null, "refusals": [], "connections": [], "findings": [], "unavailable": [],
+        "queue": null, "refusals": [], "connections": [], "findings": [], "unavailable": [], "registered": false,
     });
     assert_eq!(get(&mut connection, "clients/new/details"), expected);
 
