@@ -8,7 +8,7 @@ pub const READ_POINTS: &str = "rollcall_read_points_total";
 pub const READS_PER_READ_POINT: &str = "rollcall_reads_per_read_point";
 /// Seconds from proposing an entry to its outcome, measured on the leader.
 pub const COMMIT_SECONDS: &str = "rollcall_raft_commit_seconds";
-/// 1 if this node leads the group, otherwise 0.
+/// 1 if this node leads the group and a majority acknowledges it, otherwise 0.
 pub const RAFT_LEADER: &str = "rollcall_raft_leader";
 /// Members of the cluster, by their `state`: `alive`, `down`.
 pub const MEMBERS: &str = "rollcall_members";

@@ -22,7 +22,6 @@ mod missed;
 mod outcome;
 mod parts;
 mod query;
-mod query_execution;
 mod queued_ids;
 mod queues;
 mod reading;

@@ -2,7 +2,7 @@
 //!
 //! [`Snapshot`] is the stored part. [`Queues`] changes its messages, [`Routing`] changes its subscriptions, and
 //! [`Budget`] decides what fits. The commands that need several of them are in `transitions/`, and reads are in
-//! `reading.rs` and `query_execution.rs`.
+//! `reading.rs`.
 
 use rollcall_types::{ClientId, LogIndex, QueuePolicy};
 use serde::{Deserialize, Serialize, Serializer};

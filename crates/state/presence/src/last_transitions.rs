@@ -47,8 +47,15 @@ impl Clients<'_> {
     /// Returns the published wills of the clients that are still offline, at their own positions in the feed.
     #[must_use]
     pub fn last_wills(&self, selection: &ClientSelection) -> LastTransitions {
-        let selected = self.timeline.last_wills.select(selection);
-        self.collect(selected.map(|(id, will)| (id, will.map(|will| will.in_real_time(self.real_time)))))
+        let wills = &self.timeline.last_wills;
+        let shown = |will: &Arc<FeedEntry>| will.in_real_time(self.real_time);
+
+        match selection {
+            ClientSelection::Listed(ids) => self.collect(ids.iter().map(|id| (id, wills.get(id).map(shown)))),
+            ClientSelection::After(after) => {
+                self.collect(wills.after(after.as_ref()).map(|(id, will)| (id, Some(shown(will)))))
+            }
+        }
     }
 
     fn collect<'a>(

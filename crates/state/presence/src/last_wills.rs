@@ -3,7 +3,7 @@
 //! A client's record holds its will while it is online, so these need no more memory than the same clients did then.
 //! This type is stored. Since format version 11.
 
-use crate::{ClientSelection, Feed, FeedEntry, Transition};
+use crate::{Feed, FeedEntry, Transition};
 use rollcall_search::SortedMap;
 use rollcall_types::ClientId;
 use serde::{Deserialize, Serialize};
@@ -31,17 +31,12 @@ impl LastWills {
         self.0.remove(client_id);
     }
 
-    pub(crate) fn select<'a>(
-        &'a self,
-        selection: &'a ClientSelection,
-    ) -> Box<dyn Iterator<Item = (&'a ClientId, Option<&'a Arc<FeedEntry>>)> + 'a> {
-        match selection {
-            ClientSelection::Listed(ids) => Box::new(ids.iter().map(|id| (id, self.0.get(id)))),
-            ClientSelection::After(after) => {
-                let start = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-                Box::new(self.0.iter_from(start).map(|(id, will)| (id, Some(will))))
-            }
-        }
+    pub(crate) fn get(&self, client_id: &ClientId) -> Option<&Arc<FeedEntry>> {
+        self.0.get(client_id)
+    }
+
+    pub(crate) fn after(&self, client_id: Option<&ClientId>) -> impl Iterator<Item = (&ClientId, &Arc<FeedEntry>)> {
+        self.0.iter_from(client_id.map_or(Bound::Unbounded, Bound::Excluded))
     }
 
     /// A snapshot stores a will twice while the feed has it too. This frees the second copy.

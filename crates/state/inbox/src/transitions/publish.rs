@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 use rollcall_types::{ClientId, Epoch, InboxGroup, Message, QoS, QueuePolicy};
 
-use crate::command::{DirectMessage, Exports, Ingest, IngestSource, Operation, Publish, Republish, RepublishAction};
+use crate::command::{DirectMessage, Exports, Operation, Publish, Republish, RepublishAction};
 use crate::limits::{Allowance, storage::QueueLoad};
 use crate::missed::{FeedRange, FeedSubscriber};
-use crate::outcome::{EndedSession, EnqueueResult, Outcome};
+use crate::outcome::{EnqueueResult, Outcome};
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::{Inbox, Slot};
 use crate::parts::options::Options;
@@ -543,66 +543,6 @@ impl InboxState {
         }
 
         false
-    }
-
-    /// Copies messages exactly once from another group's log or a partition's feed: the log entry that contains the
-    /// messages also advances the stored read offset. A batch that does not start at that offset, or does not advance
-    /// it, is ignored. The outcome has the offset at which the next batch must start.
-    pub(crate) fn ingest(&mut self, ingest: &Ingest, position: LogPosition) -> Outcome {
-        match ingest.source {
-            // The batch includes `from` and excludes `until`.
-            IngestSource::Group { group, from, until } => {
-                let stored_offset = self.group_offset(group);
-                if stored_offset != from || until <= from {
-                    return Outcome::GroupOffset(stored_offset);
-                }
-
-                self.stored.group_offsets.insert(group, until);
-                self.ingest_contents(ingest, position);
-                Outcome::GroupOffset(until)
-            }
-            // The batch excludes `after` and includes `through`. `after` is `None` before the first batch.
-            IngestSource::Feed { partition, after, through } => {
-                let stored_offset = self.feed_offset(partition);
-                if stored_offset != after || Some(through) <= after {
-                    return Outcome::FeedOffset(stored_offset, Vec::new());
-                }
-
-                self.stored.feed_offsets.insert(partition, through);
-                let ended_sessions = self.ingest_contents(ingest, position);
-                Outcome::FeedOffset(Some(through), ended_sessions)
-            }
-        }
-    }
-
-    /// Applies the session changes and messages of a batch. Returns the sessions that new sessions have replaced.
-    fn ingest_contents(&mut self, ingest: &Ingest, position: LogPosition) -> Vec<EndedSession> {
-        // Each of these clients began a new session at `epoch`, which ends its session from an earlier connection.
-        let mut ended = Vec::new();
-        for (client_id, epoch) in &ingest.new_sessions {
-            if let Some((slot, _)) = self.inbox_of(client_id).filter(|(_, inbox)| inbox.epoch < *epoch) {
-                ended.extend(self.remove_inbox(slot));
-            }
-            self.stored.epochs.insert_max(client_id, *epoch);
-        }
-
-        // Each message has its own position within the log entry.
-        let feed = match ingest.source {
-            IngestSource::Feed { partition, after, through } => {
-                Some(FeedRange { partition, after: after.unwrap_or_default(), through })
-            }
-            IngestSource::Group { .. } => None,
-        };
-        for (publish, position) in ingest.messages.iter().zip(position.onwards()) {
-            self.fan_out_or_orphan(publish, position, feed);
-        }
-
-        // Raise the client's epoch past the closed connection, so that its late commands are rejected as stale.
-        for (client_id, epoch) in &ingest.closed_connections {
-            self.stored.epochs.insert_max(client_id, Epoch(epoch.0.saturating_add(1)));
-        }
-
-        ended
     }
 
     /// Appends a published message's records to the spools of their sinks. For a QoS 2 message, the command can include
