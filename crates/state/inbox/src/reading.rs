@@ -465,16 +465,19 @@ impl InboxState {
             }
             Query::HasResync(sink) => InboxQueryResponse::HasResync(self.spools().resyncs().has_sink(sink)),
             Query::Coverage => InboxQueryResponse::Coverage(self.spools().coverage().clone()),
+
             Query::History { spool, from_ms, to_ms } => InboxQueryResponse::History {
                 number: self.spools().all().get(spool).map_or(0, |spool| spool.number),
                 offsets: self.spools().offsets_between(spool, *from_ms, *to_ms),
                 earliest_ms: self.spools().earliest_ms(spool),
             },
+
             Query::Sessions(after, limit) => {
                 let views = slots_after(after.as_ref())
                     .filter_map(|slot| session_view(&self.stored, self.stored.inboxes.get(slot)?, now));
                 InboxQueryResponse::Sessions(first_rows(views, *limit, view_bytes))
             }
+
             Query::Filters { prefix, after, limit, member_limit } => {
                 let first = if after < prefix { Included(prefix.as_str()) } else { Excluded(after.as_str()) };
                 let behind = self.routing.filters.subscribers.iter_from(first);

@@ -83,6 +83,7 @@ fn read_layouts(xml: impl BufRead) -> Result<Vec<Layout>, String> {
     let mut rows = 0..0;
     let mut columns = 0..0;
     let mut cell = OpenCell::default();
+
     loop {
         buffer.clear();
         let position = reader.buffer_position();
@@ -108,6 +109,7 @@ fn read_layouts(xml: impl BufRead) -> Result<Vec<Layout>, String> {
                 }
                 _ => {}
             },
+
             Event::End(element) if cell.xml_bytes > 0 && element.local_name().as_ref().ends_with("table-cell") => {
                 layout.add(&std::mem::take(&mut cell), rows.clone(), columns.clone())?;
                 if earlier_bytes + layout.cells.bytes() > UNPACKED_BYTES_MAX {
@@ -121,6 +123,7 @@ fn read_layouts(xml: impl BufRead) -> Result<Vec<Layout>, String> {
                     return Err(TOO_LARGE.to_owned());
                 }
             }
+
             Event::End(_) => {}
             Event::Eof => return Ok(layouts),
             other => {
