@@ -1,6 +1,6 @@
 //! The state that a connection's task shares with the I/O task of its TCP socket or QUIC stream.
 
-use crate::transport::{quic::migration::MigrationCheck, tcp_timeouts::TcpTimeouts};
+use crate::transport::{quic::migration::MigrationCheck, retransmissions::Retransmissions, tcp_timeouts::TcpTimeouts};
 use ntex::io::{IoContext, IoTaskStatus};
 use rollcall_broker::Connection;
 use rollcall_contracts::LeaseState;
@@ -75,6 +75,7 @@ pub(crate) struct Gate {
     pub(crate) hello: Cell<TlsHello>,
     /// Set only for TCP.
     socket: OnceCell<Weak<dyn AsRef<TcpStream>>>,
+    pub(super) retransmissions: Retransmissions,
     /// Set only for QUIC.
     migration: OnceCell<Box<MigrationCheck>>,
 }
@@ -89,6 +90,10 @@ impl Gate {
         if connection.has_keep_alive() && !self.keeps_timeouts {
             self.defers_to_keep_alive.set(true);
             self.set_tcp_timeouts(TcpTimeouts::Deferred);
+
+            if let Some(socket) = self.socket() {
+                self.retransmissions.limit((*socket).as_ref());
+            }
         }
 
         // A socket has at most one claim, so this is called only once. A second call would have no effect.

@@ -8,6 +8,7 @@ pub(crate) mod layers;
 pub(crate) mod peer_watch;
 pub(crate) mod proxy_header;
 pub(crate) mod quic;
+mod retransmissions;
 pub(crate) mod socket;
 mod tcp_timeouts;
 pub(crate) mod tls;

@@ -209,6 +209,8 @@ impl Socket {
     fn write_pages(&self, pages: &mut BytePages) -> io::Result<usize> {
         let mut written = 0;
         while let Some(mut page) = pages.take() {
+            super::retransmissions::record_write(&self.gate);
+
             let sent = match self.gate.may_write() {
                 Ok(true) => self.tcp.try_write(page.as_ref()),
                 Ok(false) => {

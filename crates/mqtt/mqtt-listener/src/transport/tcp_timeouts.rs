@@ -1,6 +1,6 @@
 //! The kernel's timers that can close a TCP connection.
 
-use rollcall_platform::{net::set_tcp_timeout, retransmission::limit_backoff};
+use rollcall_platform::net::set_tcp_timeout;
 use rustix::net::sockopt;
 use std::{io, os::fd::AsFd, time::Duration};
 
@@ -14,8 +14,6 @@ pub(super) const USER_TIMEOUT_MS: u32 = 60_000;
 /// Longer than the timeout of any MQTT keep-alive, so a later change of the keep-alive needs no update. Without a user
 /// timeout, the kernel would give up retransmitting after about 15 minutes.
 pub(super) const BEYOND_KEEP_ALIVE_MS: u32 = (u16::MAX as u32 + 1) * 1500;
-/// A device that has slept gets its waiting data this soon after it wakes.
-const RETRANSMISSION_INTERVAL_MAX: Duration = Duration::from_millis(1500);
 /// The interval of the probes that test a client whose packets are not read.
 const FAST_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -37,8 +35,7 @@ impl TcpTimeouts {
             TcpTimeouts::Probing { timeout_ms } => probe(socket, FAST_PROBE_INTERVAL, FAST_PROBE_INTERVAL, timeout_ms),
             TcpTimeouts::Deferred => {
                 sockopt::set_socket_keepalive(socket, false)?;
-                set_tcp_timeout(socket, BEYOND_KEEP_ALIVE_MS)?;
-                limit_backoff(socket, RETRANSMISSION_INTERVAL_MAX)
+                set_tcp_timeout(socket, BEYOND_KEEP_ALIVE_MS)
             }
         }
     }
