@@ -15,7 +15,11 @@ use futures_util::future::join_all;
 use rollcall_contracts::{InboxLog, MessageFields, NodeDelivery, PeerPublisher};
 use rollcall_inbox::{FillLevel, FillQuery, FillTarget, InboxQueryResponse, Query, counted_bytes};
 use rollcall_types::{ClientId, Destination, InboxGroup, Message, QoS, QueuePolicy};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// Ends well before a waiting client's connection counts as stalled.
+const OWN_QUEUE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks whether a message fits into the queues of all its subscribers.
 pub(crate) struct QueueCheck {
@@ -120,6 +124,16 @@ impl QueueCheck {
         let check_results: Option<Vec<bool>> =
             join_all(checks.into_iter().map(all_are_full)).await.into_iter().collect();
         Some(check_results?.contains(&true))
+    }
+
+    /// Returns true if the client's own queue is known to be near its limit.
+    pub(super) async fn is_filling(&self, client_id: ClientId) -> bool {
+        let Some(log) = self.inboxes.log() else { return false };
+        let group = log.group_of(&client_id);
+        let query = Query::Fill(Box::new(FillQuery { target: FillTarget::Client(client_id), bytes: 0 }));
+
+        let response = timeout(OWN_QUEUE_QUERY_TIMEOUT, log.query(group, query)).await;
+        matches!(response, Ok(Ok((_, InboxQueryResponse::Fill(FillLevel::High | FillLevel::Full)))))
     }
 
     /// Returns the inbox queues of a shared subscription's members. Returns `None` if a member has no inbox, because

@@ -232,6 +232,12 @@ impl Publisher {
         self.registry.activity.record_waiting(from, is_waiting);
     }
 
+    /// Returns true if publishers may be waiting for this client to acknowledge messages.
+    pub async fn needs_acknowledgements_of(self: Arc<Self>, client: Arc<Connection>) -> bool {
+        let owes_some = client.with_session(|session| session.is_some_and(|one| one.unacknowledged_count() > 0));
+        owes_some && client.session.has_inbox() && self.queue_check.is_filling(client.client_id.clone()).await
+    }
+
     /// Passes the message to the pending call that it answers. Returns `None` if it answers no call, and `Consumed` if
     /// it must not be published to subscribers as well.
     fn accept_reply(&self, from: &Connection, message: &Arc<Message>) -> Option<AcceptedReply> {

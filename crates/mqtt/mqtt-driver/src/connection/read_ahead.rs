@@ -17,7 +17,10 @@ use crate::{
 };
 use rollcall_session::{CloseReason, Event, Outgoing};
 use rollcall_types::BootTime;
-use std::task::{Context, Poll};
+use std::{
+    pin::Pin,
+    task::{Context, Poll},
+};
 
 /// Reading ahead starts when the node has been behind the client for this long. Shorter waits keep all packets in
 /// order.
@@ -47,6 +50,7 @@ pub(crate) struct ReadAhead<T: Transport> {
     /// the watch tests whether the client is still there.
     peer_watch: Option<T::PeerWatch>,
     deadlines: Deadlines,
+    own_queue_check: Option<Pin<Box<dyn Future<Output = bool> + Send>>>,
 }
 
 #[derive(Default)]
@@ -101,7 +105,12 @@ impl Deadlines {
 
 impl<T: Transport> Default for ReadAhead<T> {
     fn default() -> Self {
-        ReadAhead { backlog: T::Backlog::default(), peer_watch: None, deadlines: Deadlines::default() }
+        ReadAhead {
+            backlog: T::Backlog::default(),
+            peer_watch: None,
+            deadlines: Deadlines::default(),
+            own_queue_check: None,
+        }
     }
 }
 
@@ -231,7 +240,7 @@ impl<T: Transport> Engine<T> {
         let is_takeover_overdue = self.is_takeover_overdue();
         let transport = &self.transport;
         let mode = self.scan_mode(now);
-        let Some(ReadAhead { backlog, peer_watch, deadlines }) = self.read_ahead.as_deref_mut() else {
+        let Some(ReadAhead { backlog, peer_watch, deadlines, .. }) = self.read_ahead.as_deref_mut() else {
             return Poll::Pending;
         };
         if awaits_retained {
@@ -283,7 +292,7 @@ impl<T: Transport> Engine<T> {
             return Poll::Ready(Wakeup::PendingStep(StepResult::WaitCancelled));
         }
 
-        if let Some(wakeup) = self.probe_waiting_client(now) {
+        if let Some(wakeup) = self.probe_waiting_client(now, cx) {
             return Poll::Ready(wakeup);
         }
 
@@ -291,16 +300,22 @@ impl<T: Transport> Engine<T> {
     }
 
     /// Keeps a connection open whose backlog is full because it waits for a full queue, which can take hours. It must
-    /// close if it owes acknowledgements: they are behind the backlog, and the full queue may be waiting for them.
-    fn probe_waiting_client(&mut self, now: BootTime) -> Option<Wakeup> {
-        let owes_none = |held: &rollcall_broker::HeldClaim| {
-            held.connection().with_session(|session| session.is_none_or(|session| session.unacknowledged_count() == 0))
-        };
-        let may_probe = self.is_waiting_for_queue()
-            && !self.has_too_many_unsent_responses()
-            && self.claim.as_ref().is_some_and(owes_none);
+    /// close if its own queue is filling: its acknowledgements are behind the backlog, so it may be waiting for itself.
+    fn probe_waiting_client(&mut self, now: BootTime, cx: &mut Context<'_>) -> Option<Wakeup> {
+        let may_probe = self.is_waiting_for_queue() && !self.has_too_many_unsent_responses();
+        let connection = self.transport.connection()?;
         let ahead = self.read_ahead.as_deref_mut().filter(|ahead| may_probe && ahead.is_blocked())?;
         if ahead.deadlines.left_at.is_some() || now.since(ahead.deadlines.progress_at) < PROBE_INTERVAL_MS {
+            return None;
+        }
+
+        let check = || Box::pin(self.broker.publisher.clone().needs_acknowledgements_of(connection.clone())) as _;
+        let Poll::Ready(is_needed) = ahead.own_queue_check.get_or_insert_with(check).as_mut().poll(cx) else {
+            return None;
+        };
+
+        ahead.own_queue_check = None;
+        if is_needed {
             return None;
         }
 
@@ -318,7 +333,7 @@ impl<T: Transport> Engine<T> {
         now: BootTime,
         cx: &mut Context<'_>,
     ) -> Poll<Wakeup> {
-        let Some(ReadAhead { backlog, peer_watch, deadlines }) = self.read_ahead.as_deref_mut() else {
+        let Some(ReadAhead { backlog, peer_watch, deadlines, .. }) = self.read_ahead.as_deref_mut() else {
             return Poll::Pending;
         };
 

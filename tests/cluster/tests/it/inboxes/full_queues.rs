@@ -68,3 +68,27 @@ fn reject_refuses_publishers_while_a_queue_is_full_and_loses_nothing_acknowledge
     let rejected = (0..100).map(|number| publish_one(&mut publisher, "u", number, 1)).find(|code| *code != 0);
     assert_eq!(rejected, Some(QUOTA_EXCEEDED));
 }
+
+/// The clients' acknowledgements are behind more publishes than the node reads ahead.
+#[test]
+fn a_waiting_publisher_with_unread_acknowledgements_is_closed_only_if_its_own_queue_needs_them() {
+    let limits = &[("client_queue_bytes", 300_000)];
+    let cluster = Cluster::start(Options { limits, ..Options::beside_others() });
+    let client = |id| persistent(Version::V311, id).keep_alive(0);
+    let send_burst = |client: &mut Connection, topic: &str| {
+        (1..=18).for_each(|packet_id| client.send_publish(topic, &[b' '; 100_000], 1, packet_id).unwrap());
+    };
+
+    subscribed(&cluster, 0, &client("backend"), "readings", 1).disconnect().unwrap();
+    let mut gateway = subscribed(&cluster, 1, &client("gateway"), "commands", 1);
+    publish(&cluster, 0, "commands", 1, 0..1);
+    assert_eq!(next_packet(&mut gateway).kind(), kind::PUBLISH);
+    send_burst(&mut gateway, "readings");
+
+    // It stalls after the gateway, so it would also be closed after it.
+    let mut echo = subscribed(&cluster, 2, &client("echo"), "echo", 1);
+    send_burst(&mut echo, "echo");
+
+    cluster.wait_online(&[0], "echo", false, 2 * WITHIN);
+    cluster.assert_online(&[0], "gateway", true);
+}
