@@ -9,26 +9,27 @@
 //!
 //! An *inbox group* is a Raft group that stores the queues (inboxes) of persistent sessions. A *pattern route*, such as
 //! `devices/{id}/#`, stands for all subscriptions whose filter has the subscriber's client id at that level. A `plain`
-//! subscriber is a non-shared one. A `Mutant` is a deliberate bug that only tests switch on.
+//! subscriber is a non-shared one.
 
 use crate::{
     feed_routes,
     local_routes::LocalRoutes,
+    peer_acks::{needs_responsive_peer, pending_acks},
     remote_routes::MemberLiveness,
     routes::Routes,
-    stream_items::{EncodedMessage, failed_groups, is_rejection, is_unmatched},
+    stream_items::EncodedMessage,
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Either, join_all};
 use rollcall_contracts::{
-    EnqueueFuture, EventKind, FanOut, FeedRoutes, InboxRouteProgress, NodeDelivery, PeerAcks, PeerPublisher,
-    PendingAcks, RouteAnnouncer, RoutePropagation, UnservedGroup, WillGuard, WillRecipients, mutants::Mutant,
+    EnqueueFuture, EventKind, FanOut, FeedRoutes, InboxRouteProgress, NodeDelivery, PeerPublisher, PendingAcks,
+    RouteAnnouncer, RoutePropagation, UnservedGroup, WillGuard, WillRecipients,
 };
 use rollcall_mesh::{EnqueueError, OutgoingStreams, PendingReceipt, StreamTransport};
 use rollcall_routing::{ConditionCheck, PatternMatch, Preference, Strategy, UsedShares};
 use rollcall_types::{ClientId, Destination, IdPattern, InboxGroup, Incarnation, LogIndex, Message, NodeId, QoS};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -151,12 +152,11 @@ impl Forwarder {
         self.streams.peers().into_iter().collect()
     }
 
-    /// Waits until the node has acknowledged all items queued for it so far, or is no longer live.
-    pub(crate) async fn flush(&self, node: NodeId) {
+    /// Waits until the node has acknowledged all items queued for it so far. Returns false if it is no longer live.
+    pub(crate) async fn flush(&self, node: NodeId) -> bool {
         // The stream is ordered, so the acknowledgement of an empty item covers all earlier items.
-        if let Ok(receipt) = self.streams.send(node, Bytes::new()).await {
-            let _ = receipt.wait_for_ack().await;
-        }
+        let Ok(receipt) = self.streams.send(node, Bytes::new()).await else { return false };
+        receipt.wait_for_ack().await
     }
 
     /// Periodically sends a route digest to the peers, so that any divergence is detected and repaired.
@@ -204,7 +204,7 @@ impl Forwarder {
         mut receipts: Vec<Option<PendingReceipt>>,
     ) -> PendingAcks {
         if !self.routes_changed_since(routes_version) {
-            return pending_acks(peers, receipts);
+            return pending_acks(message.qos, peers, receipts);
         }
 
         // Pattern routes are ignored here, because sessions that move between nodes do not use them.
@@ -231,7 +231,7 @@ impl Forwarder {
             peers.push((node, recipients));
         }
 
-        pending_acks(peers, receipts)
+        pending_acks(message.qos, peers, receipts)
     }
 
     /// Several inbox groups may announce the same pattern, but only one stores the inbox of the client that the topic
@@ -481,7 +481,7 @@ impl PeerPublisher for Forwarder {
             receipts.push(queued.ok());
         }
 
-        pending_acks(peers, receipts)
+        pending_acks(message.qos, peers, receipts)
     }
 
     fn publish(self: Arc<Self>, message: Arc<Message>, fan_out: FanOut) -> EnqueueFuture {
@@ -509,24 +509,26 @@ impl PeerPublisher for Forwarder {
 
         // Usually every stream has capacity, and the message is queued without a wait.
         let mut receipts = Vec::with_capacity(peers.len());
-        let mut full_peers = Vec::new();
+        let mut delayed = Vec::new();
         for (index, (peer, recipients)) in peers.iter().enumerate() {
-            let queued = self.streams.try_send(*peer, encoded.item_for(recipients));
-            if matches!(queued, Err(EnqueueError::Full)) {
-                full_peers.push((index, *peer, encoded.item_for(recipients)));
+            let must_respond = needs_responsive_peer(message.qos, recipients);
+            let queued = (!must_respond).then(|| self.streams.try_send(*peer, encoded.item_for(recipients)));
+            if matches!(queued, None | Some(Err(EnqueueError::Full))) {
+                delayed.push((index, *peer, encoded.item_for(recipients), must_respond));
             }
-            receipts.push(queued.ok());
+            receipts.push(queued.and_then(Result::ok));
         }
-        if full_peers.is_empty() && !self.routes_changed_since(routes_version) {
-            return pending_acks(peers, receipts).into_ready();
+        if delayed.is_empty() && !self.routes_changed_since(routes_version) {
+            return pending_acks(message.qos, peers, receipts).into_ready();
         }
 
-        // A stream is full, or the routes have changed, so the result is not ready (`Either::Right`). Wait for capacity
-        // in the full streams concurrently, and then send to the peers that have subscribed in the meantime.
+        // The result is not ready (`Either::Right`). Wait for the delayed peers concurrently, and then send to the peers
+        // that have subscribed in the meantime.
         Either::Right(Box::pin(async move {
-            let sends = full_peers.into_iter().map(|(index, peer, item)| {
-                let sending = self.send(peer, item);
-                async move { (index, sending.await) }
+            let this = &self;
+            let sends = delayed.into_iter().map(|(index, peer, item, must_respond)| async move {
+                let is_gone = must_respond && !this.flush(peer).await;
+                (index, if is_gone { None } else { this.send(peer, item).await })
             });
             for (index, queued) in join_all(sends).await {
                 receipts[index] = queued;
@@ -547,46 +549,4 @@ fn has_destination(pattern_match: &PatternMatch) -> bool {
 
 fn count_full_queue_drop() {
     metrics::counter!("rollcall_messages_dropped_total", "reason" => "peer_queue_full").increment(1);
-}
-
-/// Builds the pending acknowledgements for a message. An entry of `receipts` is `None` if that peer is no longer live.
-fn pending_acks(peers: Vec<(NodeId, NodeDelivery)>, receipts: Vec<Option<PendingReceipt>>) -> PendingAcks {
-    PendingAcks { nodes: peers.len(), acks: Box::pin(collect_acks(peers, receipts)) }
-}
-
-/// Waits until every peer has responded to a message or is no longer live, and combines the responses.
-async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, receipts: Vec<Option<PendingReceipt>>) -> PeerAcks {
-    let mut unserved = Vec::new();
-    let mut rejected = false;
-    let mut unmatched = !peers.is_empty();
-    if Mutant::AcknowledgedBeforePeerReceipt.is_on() {
-        return PeerAcks::default();
-    }
-
-    for ((peer, recipients), pending_receipt) in peers.into_iter().zip(receipts) {
-        // `receipt` is `None` if the peer is no longer live.
-        let receipt = match pending_receipt {
-            Some(pending_receipt) => pending_receipt.wait_for_receipt().await,
-            None => None,
-        };
-
-        // The message counts as having no subscriber only if every peer reports that. A peer that died may have
-        // delivered it. If the message was sent twice, the response says nothing about the first copy.
-        unmatched &= match &receipt {
-            Some((response, was_possibly_resent)) => !was_possibly_resent && is_unmatched(response),
-            None => false,
-        };
-
-        let response = receipt.map(|(response, _)| response);
-        rejected |= response.as_ref().is_some_and(is_rejection);
-
-        // Collect the shared subscriptions that this peer has not served, so that the caller can try other members.
-        let client_hash = recipients.client_hash;
-        for group in failed_groups(recipients, response.as_ref()) {
-            let tried = BTreeSet::from([Destination::Peer(peer)]);
-            unserved.push(UnservedGroup { group, tried, client_hash });
-        }
-    }
-
-    PeerAcks { unserved, rejected, unmatched }
 }

@@ -15,6 +15,7 @@ mod inbox_routes_test;
 mod local_routes;
 mod member_choice;
 mod owner_calls;
+mod peer_acks;
 mod receiver;
 mod remote_routes;
 #[cfg(test)]

@@ -108,6 +108,28 @@ fn a_restarted_node_sends_a_shared_subscription_one_copy_although_routes_arrive_
 }
 
 #[test]
+fn a_qos_2_message_reaches_one_member_although_a_members_node_never_confirms() {
+    passes(Setup::default(), |c| {
+        let members = [3, 4].map(|node| c.connect(node, Connect::clean(&format!("worker{node}"))));
+        members.iter().for_each(|member| c.subscribe(member, "$share/workers/orders", QoS::ExactlyOnce));
+        let publisher = c.connect(5, Connect::clean("p"));
+
+        c.lose(Calls::of(Kind::Stream).from(5).to(4).replies());
+        let sent = ["a", "b"].map(|payload| publisher.publish("orders", payload, QoS::ExactlyOnce));
+        c.run(100);
+
+        c.kill(4);
+        c.wait_until_fenced(4);
+        c.until("both messages are acknowledged", |_| sent.iter().all(|one| one.is_acked()));
+        c.run(100);
+
+        let mut payloads = Vec::from_iter(members.iter().flat_map(|member| member.payloads()));
+        payloads.sort();
+        ensure(payloads == ["a", "b"], format!("{payloads:?}"))
+    });
+}
+
+#[test]
 fn scripts_start_with_filtered_feeds_and_pattern_routes() {
     passes(Setup::default(), |c| {
         (1..=5).try_for_each(|node| {
