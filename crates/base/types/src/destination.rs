@@ -12,3 +12,6 @@ pub enum Destination {
     /// The persistent sessions of an inbox group, regardless of the nodes they are connected to.
     Inboxes(InboxGroup),
 }
+
+/// The wait that a member of a shared subscription reports while it is silent: it may be collecting a batch, or hang.
+pub const SILENT_MEMBER_WAIT_MS: u64 = 500;

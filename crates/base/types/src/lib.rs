@@ -23,7 +23,7 @@ mod time;
 mod topic;
 
 pub use client::{CLIENT_ID_BYTES_MAX, ClientId, ClientIdError, Protocol, SESSION_NEVER_EXPIRES_S, partition_of};
-pub use destination::Destination;
+pub use destination::{Destination, SILENT_MEMBER_WAIT_MS};
 pub use envelope::{EncodedRecord, Envelope, Record};
 pub use expiry_extension::ExpiryExtension;
 pub use id_pattern::IdPattern;

@@ -28,7 +28,7 @@ pub use affinity::Affinity;
 pub use conditions::{ConditionCache, ConditionCheck, IgnoreConditions, SubscriptionCondition};
 pub use destinations::{GroupDestinations, UsedShares};
 pub use folding::{BroadcastReason, FOLD_THRESHOLD, PATTERNS_MAX, PatternCounts};
-pub use member_loads::{MemberLoad, Preference, is_passed_over};
+pub use member_loads::{MemberLoad, Preference, is_passed_over, shortest_wait};
 pub use pattern_routes::PatternMatch;
 pub use peer_routes::{PeerRoutes, UpdateOutcome};
 pub use rollcall_filters::{AddOutcome, MatchedFilter, SubscriptionTable, filter_matches};

@@ -1,16 +1,24 @@
 //! Decides which members of a shared subscription are passed over, because a message would wait much longer for them
 //! than for another member.
 
-use rollcall_types::{ClientId, Destination, InboxGroup, QoS};
+use rollcall_types::{ClientId, Destination, InboxGroup, QoS, SILENT_MEMBER_WAIT_MS};
 
 /// A wait of up to this long counts as none. Loads that other nodes report are about this old.
 const WAIT_TOLERANCE_MS: u64 = 100;
+/// A silent member may hang, so it displaces only members that are very far behind.
+const SILENT_COMPARED_AS_MS: u64 = 5_000;
 
 /// Returns true if a member with this wait gets no message, when the shortest wait of any member is `shortest_ms`.
 /// Members with similar waits all get messages, so that an overloaded subscription does not send all to one of them.
 #[must_use]
 pub fn is_passed_over(wait_ms: u64, shortest_ms: u64) -> bool {
     wait_ms > shortest_ms.saturating_mul(2).saturating_add(WAIT_TOLERANCE_MS)
+}
+
+/// Returns the wait with which members are compared.
+#[must_use]
+pub fn shortest_wait(waits_ms: impl Iterator<Item = u64>) -> Option<u64> {
+    waits_ms.map(|wait_ms| if wait_ms == SILENT_MEMBER_WAIT_MS { SILENT_COMPARED_AS_MS } else { wait_ms }).min()
 }
 
 /// A connected member of a shared subscription, as its node has reported it.
@@ -43,7 +51,7 @@ impl Preference {
     /// Returns `None` if no member is passed over.
     #[must_use]
     pub fn of(loads: Vec<MemberLoad>) -> Option<Preference> {
-        let shortest_ms = loads.iter().map(|load| load.wait_ms).min()?;
+        let shortest_ms = shortest_wait(loads.iter().map(|load| load.wait_ms))?;
 
         let mut preference = Preference { preferred: Vec::new(), passed_over: Vec::new() };
         for MemberLoad { client_id, node, inbox, wait_ms } in loads {
@@ -108,6 +116,12 @@ mod tests {
         for waits in [&[][..], &[0, 100], &[5000, 10_100, 7000], &[u64::MAX, u64::MAX]] {
             assert_eq!(preference(waits), None, "{waits:?}");
         }
+    }
+
+    #[test]
+    fn a_silent_member_displaces_a_stalled_one_but_no_busy_one() {
+        assert_eq!(preference(&[SILENT_MEMBER_WAIT_MS, 3_000]), None);
+        assert_eq!(preference(&[SILENT_MEMBER_WAIT_MS, 60_000]).unwrap().passed_over.len(), 1);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! Groups and sessions are also identified by `u64` numbers that are local to this node.
 
 use crate::{client_session::ClientSession, subscriptions::options::SubscriptionOptions};
-use rollcall_routing::{Affinity, Strategy, SubscriptionCondition, is_passed_over};
+use rollcall_routing::{Affinity, Strategy, SubscriptionCondition, is_passed_over, shortest_wait};
 use rollcall_types::{QoS, split_share_key};
 use smallvec::SmallVec;
 use std::{
@@ -163,6 +163,10 @@ impl SharedGroups {
     pub(crate) fn sessions_of(&self, key: &str) -> impl Iterator<Item = &Arc<ClientSession>> {
         let group = self.by_name.get(key).and_then(|number| self.by_number.get(number));
         group.into_iter().flat_map(|group| group.members.iter().map(|(member, _)| member))
+    }
+
+    pub(crate) fn members_of(&self, group: u64) -> &[(Arc<ClientSession>, SubscriptionOptions)] {
+        self.by_number.get(&group).map_or_default(|group| group.members.as_slice())
     }
 
     /// Returns the connected members, and whether each receives QoS 1 and 2 messages through its inbox.
@@ -338,7 +342,7 @@ impl SharedGroup {
             }
         }
 
-        let shortest_ms = waits.iter().map(|(_, wait_ms)| *wait_ms).min()?;
+        let shortest_ms = shortest_wait(waits.iter().map(|(_, wait_ms)| *wait_ms))?;
         waits.iter().find(|(_, wait_ms)| !is_passed_over(*wait_ms, shortest_ms)).map(|(step, _)| *step)
     }
 }

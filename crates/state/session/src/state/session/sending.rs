@@ -5,7 +5,7 @@ use crate::{
     INFLIGHT_V3, Outgoing, OutgoingPublish,
     state::{window::AckResult, window_size::WINDOW_MAX},
 };
-use rollcall_types::{BootTime, QoS};
+use rollcall_types::{BootTime, QoS, SILENT_MEMBER_WAIT_MS};
 
 /// Most MQTT 5 clients accept far more messages than they can process soon. Beyond the initial window of MQTT 3, a
 /// window therefore counts as full when it holds this much work.
@@ -177,7 +177,7 @@ impl Session {
 
         // If its silence counted, the worker whose batch fills most slowly would never get the rest of it.
         let may_be_collecting = has_capacity && backlog < BATCH_MESSAGES_MAX && link.delay.is_silent_but_fast();
-        if may_be_collecting { LARGE_WINDOW_WORK_MS } else { wait_ms.max(1) }
+        if may_be_collecting { SILENT_MEMBER_WAIT_MS } else { wait_ms.max(1) }
     }
 
     /// Discards a PUBLISH from [`Session::next_outgoing`] that exceeds the client's Maximum Packet Size, as if the
