@@ -58,17 +58,35 @@ pub(crate) fn is_in_sync(handle: &GroupHandle) -> bool {
     handle.is_active() && sync.is_in_sync(now)
 }
 
+/// Returns true if this node is giving up a group because its links lose packets.
+pub(crate) fn has_lossy_links(groups: &Groups) -> bool {
+    let now = boot_time();
+    groups.handles().iter().any(|handle| handle.health.commits.lock().has_lossy_links(now))
+}
+
+/// Returns true if this leader has just asked for an election.
+pub(crate) fn is_leaving(handle: &GroupHandle) -> bool {
+    handle.health.commits.lock().is_leaving(boot_time())
+}
+
 /// Samples the commits of a group that this node leads in `term`. Returns true if it should hand over.
-pub(crate) fn should_hand_over(groups: &Groups, handle: &GroupHandle, term: u64, has_probe_failed: bool) -> bool {
+pub(crate) fn should_hand_over(
+    groups: &Groups,
+    handle: &GroupHandle,
+    term: u64,
+    has_probe_failed: bool,
+    has_lossy_links: bool,
+) -> bool {
     let committed = handle.commit_index().unwrap_or(0);
     let (_, last) = handle.progress();
-    let followers = if has_probe_failed || committed < last {
+    let followers = if has_probe_failed || has_lossy_links || committed < last || is_leaving(handle) {
         classify_followers(groups, handle, has_probe_failed)
     } else {
         Followers::Prompt
     };
 
-    handle.health.commits.lock().observe(CommitSample { term, committed, last, followers }, boot_time())
+    let sample = CommitSample { term, committed, last, followers, has_lossy_links };
+    handle.health.commits.lock().observe(sample, boot_time())
 }
 
 fn classify_followers(groups: &Groups, handle: &GroupHandle, has_probe_failed: bool) -> Followers {

@@ -20,11 +20,12 @@ pub(crate) async fn check_quorums(groups: Arc<Groups>) {
     loop {
         next_tick(GROUP_CHECK_INTERVAL).await;
         let probes = LinkProbes::new(&groups);
-        join_all(groups.handles().iter().map(|handle| check_quorum(&groups, handle, &probes))).await;
+        let has_lossy_links = health::has_lossy_links(&groups);
+        join_all(groups.handles().iter().map(|handle| check_quorum(&groups, handle, &probes, has_lossy_links))).await;
     }
 }
 
-async fn check_quorum(groups: &Groups, handle: &GroupHandle, probes: &LinkProbes<'_>) {
+async fn check_quorum(groups: &Groups, handle: &GroupHandle, probes: &LinkProbes<'_>, has_lossy_links: bool) {
     // Takes a sample, because readiness probes are too rare to do so.
     health::is_in_sync(handle);
     health::update_probation(groups, handle);
@@ -45,12 +46,13 @@ async fn check_quorum(groups: &Groups, handle: &GroupHandle, probes: &LinkProbes
     // their connections too, and the next check finds no quorum.
     let has_probe_failed = !are_all_responsive && !probes.reach_quorum(&handle.voter_sets()).await;
     let is_unheard = has_probe_failed && !was_acknowledged;
-    let is_change = handle.outbound.mute(is_unheard.then_some(term));
+    let is_stalled = health::should_hand_over(groups, handle, term, is_unheard, has_lossy_links);
+
+    let is_change = handle.outbound.mute((is_unheard || health::is_leaving(handle)).then_some(term));
     if is_change && is_unheard {
         tracing::info!(group = %handle.id, "no majority responds to this leader in time; pausing appends to allow an election");
     }
 
-    let is_stalled = health::should_hand_over(groups, handle, term, is_unheard);
     if is_stalled {
         tracing::warn!(group = %handle.id, "this leader's entries do not commit; requesting an election");
     }

@@ -10,6 +10,9 @@ use rollcall_types::BootTime;
 const DOUBLINGS_MAX: u32 = 4;
 /// Earlier handovers are forgotten after this long without a stall.
 const CALM_MS: u64 = 10_000;
+/// How long a leader stays silent after it has asked for an election. A bad link can lose that request, and then the
+/// followers need this silence to elect a leader themselves.
+const LEAVING_MS: u64 = 3_000;
 
 /// How the other voters respond to a leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +34,8 @@ pub struct CommitSample {
     pub committed: u64,
     pub last: u64,
     pub followers: Followers,
+    /// True if this node is giving up another group because its links lose packets.
+    pub has_lossy_links: bool,
 }
 
 /// Watches the commits of one group while this node leads it.
@@ -41,16 +46,28 @@ pub struct CommitWatch {
     next_commit: WaitTimer,
     /// Whether a probe has timed out while the oldest entry was waiting.
     has_probe_failed: bool,
+    /// When a probe last timed out in this term.
+    probe_failed_at: Option<BootTime>,
+    /// When this node last asked for an election in this term.
+    leaving_since: Option<BootTime>,
+    history: History,
+}
+
+/// What outlasts a term.
+#[derive(Clone, Copy, Default, Debug)]
+struct History {
     handovers: u32,
     stalled_at: BootTime,
+    /// When this node last handed over because its links lose packets.
+    lost_packets_at: Option<BootTime>,
 }
 
 impl CommitWatch {
     /// Records a sample, and returns true if the leader should hand over now.
     pub fn observe(&mut self, sample: CommitSample, now: BootTime) -> bool {
-        let CommitSample { term, committed, last, followers } = sample;
+        let CommitSample { term, committed, last, followers, has_lossy_links } = sample;
         if term != self.term {
-            *self = CommitWatch { term, handovers: self.handovers, stalled_at: self.stalled_at, ..Self::default() };
+            *self = CommitWatch { term, history: self.history, ..Self::default() };
         }
 
         let waited_ms = self.oldest_entry.observe(committed, last, now);
@@ -58,27 +75,56 @@ impl CommitWatch {
         if waited_ms == 0 {
             self.has_probe_failed = false;
         }
-        self.has_probe_failed |= followers == Followers::Unresponsive;
+        if followers == Followers::Unresponsive {
+            self.has_probe_failed = true;
+            self.probe_failed_at = Some(now);
+        }
 
-        if now.since(self.stalled_at) >= CALM_MS {
-            self.handovers = 0;
+        let history = &mut self.history;
+        if now.since(history.stalled_at) >= CALM_MS {
+            history.handovers = 0;
         }
         if waited_ms > COMMIT_WAIT_MS_MAX {
-            self.stalled_at = now;
+            history.stalled_at = now;
         }
 
-        let patience_ms = COMMIT_WAIT_MS_MAX << self.handovers;
-        let loses_entries = followers == Followers::Prompt && stuck_ms > patience_ms;
-        let loses_packets = self.has_probe_failed && waited_ms > patience_ms;
-        if followers == Followers::TooFew || !(loses_entries || loses_packets) {
+        if followers == Followers::TooFew {
+            self.leaving_since = None;
             return false;
         }
 
+        let patience_ms = COMMIT_WAIT_MS_MAX << history.handovers;
+        let loses_entries = followers == Followers::Prompt && stuck_ms > patience_ms;
+        let loses_packets = self.has_probe_failed && waited_ms > patience_ms;
+        let shares_links = has_lossy_links && history.handovers == 0 && is_within(self.probe_failed_at, CALM_MS, now);
+        if !(loses_entries || loses_packets || shares_links) {
+            return false;
+        }
+
+        history.handovers = (history.handovers + 1).min(DOUBLINGS_MAX);
+        history.stalled_at = now;
+        history.lost_packets_at = loses_packets.then_some(now);
+
         // If this node remains the leader, the next attempt waits from now.
-        let handovers = (self.handovers + 1).min(DOUBLINGS_MAX);
-        *self = CommitWatch { term, handovers, stalled_at: now, ..Self::default() };
+        *self = CommitWatch { term, leaving_since: Some(now), history: *history, ..Self::default() };
         true
     }
+
+    /// Returns true if the leader must send no appends, because it is handing over.
+    #[must_use]
+    pub fn is_leaving(&self, now: BootTime) -> bool {
+        is_within(self.leaving_since, LEAVING_MS, now)
+    }
+
+    /// Returns the value of [`CommitSample::has_lossy_links`] for the node's other groups.
+    #[must_use]
+    pub fn has_lossy_links(&self, now: BootTime) -> bool {
+        is_within(self.history.lost_packets_at, LEAVING_MS, now)
+    }
+}
+
+fn is_within(since: Option<BootTime>, period_ms: u64, now: BootTime) -> bool {
+    since.is_some_and(|since| now.since(since) < period_ms)
 }
 
 #[cfg(test)]
@@ -87,7 +133,7 @@ mod tests {
     use std::ops::Range;
 
     fn stuck(followers: Followers) -> CommitSample {
-        CommitSample { term: 1, committed: 5, last: 6, followers }
+        CommitSample { term: 1, committed: 5, last: 6, followers, has_lossy_links: false }
     }
 
     /// Samples every 100 ms, and returns the times of the handovers.
@@ -120,12 +166,37 @@ mod tests {
 
     #[test]
     fn slow_commits_cause_a_handover_only_if_a_probe_fails_meanwhile() {
-        let slow = |now: u64, followers| CommitSample { term: 1, committed: now / 500, last: now / 500 + 4, followers };
+        let slow = |now: u64, followers| CommitSample { committed: now / 500, last: now / 500 + 4, ..stuck(followers) };
         let mut watch = CommitWatch::default();
         assert!(handovers(&mut watch, 0..10_000, |now| slow(now, Followers::Prompt)).is_empty());
 
         let lossy = |now| slow(now, if now == 10_300 { Followers::Unresponsive } else { Followers::Busy });
         assert_eq!(handovers(&mut watch, 10_000..20_000, lossy), [11_100]);
+    }
+
+    #[test]
+    fn a_leader_stays_silent_after_a_handover_while_others_could_be_elected() {
+        let mut watch = CommitWatch::default();
+        assert_eq!(handovers(&mut watch, 0..1200, |_| stuck(Followers::Unresponsive)), [1100]);
+
+        handovers(&mut watch, 1200..2000, |_| CommitSample { committed: 6, ..stuck(Followers::Prompt) });
+        assert_eq!([2000, 4100].map(|now| watch.is_leaving(BootTime(now))), [true, false]);
+        assert!(watch.has_lossy_links(BootTime(2000)));
+
+        watch.observe(stuck(Followers::TooFew), BootTime(2000));
+        assert!(!watch.is_leaving(BootTime(2000)));
+    }
+
+    #[test]
+    fn an_idle_group_follows_another_one_only_if_its_own_probes_have_failed() {
+        for (first, expected) in [(Followers::Unresponsive, &[2000][..]), (Followers::Prompt, &[])] {
+            let idle = |now| {
+                let followers = if now == 0 { first } else { Followers::Prompt };
+                CommitSample { last: 5, has_lossy_links: now >= 2000, ..stuck(followers) }
+            };
+
+            assert_eq!(handovers(&mut CommitWatch::default(), 0..5000, idle), expected);
+        }
     }
 
     #[test]
