@@ -127,7 +127,7 @@ impl PartitionState {
 
     /// Replaces the last wills with those from a snapshot.
     pub fn set_last_wills(&mut self, mut wills: LastWills) {
-        wills.share_with(&self.timeline.feed);
+        wills.restore(&self.timeline.feed);
         self.timeline.last_wills = wills;
     }
 
