@@ -104,8 +104,8 @@ impl FeedExport {
 
         let mut missed = MissedEntries::default();
         missed.add_notice(&exports);
-        let mut updates = missed.into_requests(node, partition);
-        updates.extend(MissedEntries::requests_after_gap(node, partition));
+        let mut updates = missed.into_requests(node, partition, self.cursor);
+        updates.extend(MissedEntries::requests_after_gap(node, partition, self.cursor));
 
         let mut pinned = PinnedEvents::default();
         let exports = pinned.add(&self.leader, to, exports);
@@ -123,7 +123,8 @@ impl FeedExport {
         let mut bytes = 0;
         let mut missed = MissedEntries::default();
         let rules_before = StatusRules::of(&self.leader.node);
-        self.cursor = read.last.max(self.cursor);
+        let after = self.cursor;
+        self.cursor = read.last.max(after);
 
         for entry in &read.entries {
             self.commit_at.get_or_insert_with(|| Instant::now() + OFFSET_COMMIT_DELAY);
@@ -153,7 +154,7 @@ impl FeedExport {
         }
 
         pinned.store(&self.leader, self.partition).await;
-        let updates = missed.into_requests(&self.leader.node, self.partition);
+        let updates = missed.into_requests(&self.leader.node, self.partition, after);
         self.commit(exports, updates).await
     }
 

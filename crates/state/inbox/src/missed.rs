@@ -6,10 +6,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rollcall_types::{ClientId, FeedPosition, PartitionId};
+use rollcall_filters::filter_matches;
+use rollcall_types::{ClientId, FeedPosition, PartitionId, QoS, split_shared};
 use serde::{Deserialize, Serialize};
 
+use crate::parts::subscribed::StoredSubscription;
 use crate::spool::resync::{ResyncKind, ResyncScan};
+
+pub(crate) const GAP_TOPIC: &str = "$events/gap";
+
+pub(crate) fn queues_gap_notices(subscription: &StoredSubscription) -> bool {
+    let filter = subscription.filter();
+    let topics = split_shared(filter).map_or(filter, |(_, topics)| topics);
+
+    subscription.qos > QoS::AtMostOnce && filter_matches(topics, GAP_TOPIC)
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FeedSubscriber {
@@ -67,6 +78,7 @@ impl Missed {
         let subscribers = self.0.entry((missed.partition, kind)).or_default();
         let progress = subscribers.entry(subscriber).or_insert(Progress { missed, scan: ResyncScan::default() });
 
+        progress.missed.after = progress.missed.after.min(missed.after);
         progress.missed.through = progress.missed.through.max(missed.through);
         progress.scan.request_again();
     }

@@ -27,6 +27,7 @@ use crate::spool::Spools;
 use crate::spool::coverage::Coverage;
 use crate::spool::pinned::PinnedState;
 use crate::spool::placement::Placement;
+use crate::spool::resync::WillBounds;
 use crate::spool::resync::{Resyncs, RuleHistory};
 use crate::spool::source_state::SourceState;
 use crate::user_limits::{UserLimits, UserPolicies};
@@ -104,7 +105,7 @@ pub struct Snapshot {
     pub(crate) filling: Filling,
     #[serde(skip)]
     pub(crate) kept: BTreeMap<ClientId, KeptMessages>,
-    /// The offline clients that have missed an event, and get a gap notice when they return.
+    /// The clients that have missed an event, and whose inbox has no gap notice for that yet.
     #[serde(skip)]
     pub(crate) missed_events: BTreeSet<Slot>,
     #[serde(skip)]
@@ -150,6 +151,7 @@ enum Section {
     },
     Kept(BTreeMap<ClientId, KeptMessages>),
     Missed(Missed),
+    WillBounds(WillBounds),
 }
 
 impl Snapshot {
@@ -226,6 +228,10 @@ impl Snapshot {
             sections.push(Section::Missed(self.missed.clone()));
         }
 
+        if !self.spools.resyncs.will_bounds.is_empty() {
+            sections.push(Section::WillBounds(self.spools.resyncs.will_bounds.clone()));
+        }
+
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -262,6 +268,7 @@ impl Snapshot {
                 }
                 Section::Kept(kept) => self.kept = kept,
                 Section::Missed(missed) => self.missed = missed,
+                Section::WillBounds(bounds) => self.spools.resyncs.will_bounds = bounds,
             }
         }
 

@@ -1,10 +1,10 @@
 //! Collects what sinks miss of one partition's feed, and requests the resyncs that replace it.
 
-use super::{eligible_sinks, status_sinks};
+use super::eligible_sinks;
 use crate::Integration;
 use rollcall_inbox::{Export, ResyncAction, ResyncKind, ResyncUpdate, SpoolId};
 use rollcall_presence::{FeedEntry, Transition};
-use rollcall_types::{ClientId, PartitionId, formats};
+use rollcall_types::{ClientId, FeedPosition, PartitionId, formats};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -35,7 +35,13 @@ impl MissedEntries {
         }
     }
 
-    pub(crate) fn into_requests(self, node: &Integration, partition: PartitionId) -> Vec<ResyncUpdate> {
+    /// All of the entries follow the position `after`.
+    pub(crate) fn into_requests(
+        self,
+        node: &Integration,
+        partition: PartitionId,
+        after: FeedPosition,
+    ) -> Vec<ResyncUpdate> {
         if self.0.is_empty() {
             return Vec::new();
         }
@@ -51,16 +57,33 @@ impl MissedEntries {
 
         let resynced = ResyncKind::ALL.map(|kind| resynced_sinks(node, kind));
         let requests = notices.chain(repetitions).filter(|((kind, sink), _)| resynced[*kind as usize].contains(sink));
-        requests.map(|((kind, sink), action)| ResyncUpdate { partition, sink: kind.key(&sink), action }).collect()
+        requests.flat_map(|((kind, sink), action)| updates(partition, kind, &sink, action, after)).collect()
     }
 
     /// A gap in the feed may have held entries of any client. Its notice is exported in its place.
-    pub(crate) fn requests_after_gap(node: &Integration, partition: PartitionId) -> Vec<ResyncUpdate> {
+    pub(crate) fn requests_after_gap(
+        node: &Integration,
+        partition: PartitionId,
+        after: FeedPosition,
+    ) -> Vec<ResyncUpdate> {
         let kinds = [ResyncKind::Statuses, ResyncKind::Alerts, ResyncKind::Wills].into_iter();
-        let keys = kinds.flat_map(|kind| resynced_sinks(node, kind).into_iter().map(move |sink| kind.key(&sink)));
+        let resyncs = kinds.flat_map(|kind| resynced_sinks(node, kind).into_iter().map(move |sink| (kind, sink)));
 
-        keys.map(|sink| ResyncUpdate { partition, sink, action: ResyncAction::RequestAll }).collect()
+        resyncs.flat_map(|(kind, sink)| updates(partition, kind, &sink, ResyncAction::RequestAll, after)).collect()
     }
+}
+
+fn updates(
+    partition: PartitionId,
+    kind: ResyncKind,
+    sink: &str,
+    request: ResyncAction,
+    after: FeedPosition,
+) -> Vec<ResyncUpdate> {
+    let bound = (kind == ResyncKind::Wills).then_some(ResyncAction::MissedAfter(after));
+    let actions = [request].into_iter().chain(bound);
+
+    actions.map(|action| ResyncUpdate { partition, sink: kind.key(sink), action }).collect()
 }
 
 fn full_sinks(exports: &[Export]) -> impl Iterator<Item = &Arc<str>> {
@@ -70,9 +93,7 @@ fn full_sinks(exports: &[Export]) -> impl Iterator<Item = &Arc<str>> {
 
 /// Returns the sinks that get this resync when they have missed something.
 fn resynced_sinks(node: &Integration, kind: ResyncKind) -> BTreeSet<Arc<str>> {
-    match kind {
-        ResyncKind::Statuses => status_sinks(node),
-        _ if node.replication.groups().can_write_format(formats::REPEATED_WILLS) => eligible_sinks(node, kind),
-        _ => BTreeSet::new(),
-    }
+    let is_storable =
+        kind == ResyncKind::Statuses || node.replication.groups().can_write_format(formats::REPEATED_WILLS);
+    if is_storable { eligible_sinks(node, kind) } else { BTreeSet::new() }
 }

@@ -34,8 +34,7 @@ pub(crate) fn status_sinks(node: &Integration) -> BTreeSet<Arc<str>> {
     status_sinks_of(&node.rules.load())
 }
 
-/// Returns the sinks that get any of the events that this kind of resync repeats. One that lacks either connects or
-/// disconnects may be counting events, so lost events request no resync for it.
+/// Returns the sinks that get any of the events that this kind of resync repeats.
 fn eligible_sinks(node: &Integration, kind: ResyncKind) -> BTreeSet<Arc<str>> {
     let rules = node.rules.load_full();
     let sinks_of = |event| sinks_of_event(rules.iter(), event);

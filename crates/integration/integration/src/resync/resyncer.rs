@@ -206,12 +206,17 @@ impl Resyncer {
             add(vec![feed_records::of_gap(node, None)?]).then_some(())?;
         }
 
+        let will_bound = self.leader.inspect(|spools| spools.resyncs().will_bound(self.partition, sink));
+        let is_missed = |will: &&FeedEntry| Some(will.position) > will_bound;
+
         // The progress is a client id, so the alerts of one client stay together.
         for items in page.found.clients.chunk_by(|one, next| one.0 == next.0) {
             let records = items.iter().filter_map(|(client_id, last)| match page.kind {
                 ResyncKind::Statuses => feed_records::of_status(node, self.partition, client_id, last.as_deref()),
                 ResyncKind::Alerts => feed_records::of_open_alert(node, self.partition, last.as_deref()?),
-                ResyncKind::Wills => feed_records::of_last_will(node, self.partition, last.as_deref()?),
+                ResyncKind::Wills => {
+                    feed_records::of_last_will(node, self.partition, last.as_deref().filter(is_missed)?)
+                }
                 ResyncKind::GapNotice => None,
             });
 

@@ -1,16 +1,19 @@
 //! Reports missed events on `$events/gap`. If a feed no longer holds undelivered events, all subscribers on this node
 //! are notified. If a subscriber's queue was full, only that subscriber is notified.
 //!
-//! Members of shared subscriptions are not notified, because it is unknown which member would have received the events.
+//! Each member of a shared subscription is notified, because it is unknown which one would have received the events.
 //! Conditions do not apply, because the missed events may have passed them.
 
 use crate::{
-    client_session::backpressure::Backpressure, events::Events, session_events::event_message,
-    subscriptions::matching::MatchedSession,
+    client_session::backpressure::Backpressure,
+    events::Events,
+    session_events::event_message,
+    subscriptions::matching::{MatchedSession, merge_by_session},
 };
 use rollcall_contracts::{EventsGap, MissingEvents, NodeDelivery};
 use rollcall_routing::IgnoreConditions;
 use rollcall_session::Delivery;
+use rollcall_types::QoS;
 use std::sync::Arc;
 
 impl Events {
@@ -18,6 +21,11 @@ impl Events {
     pub fn report_gap(&self, missing: MissingEvents) {
         let message = Arc::new(event_message(EventsGap::TOPIC, self.gap_json(Some(missing))));
         self.delivery.deliver(&message, &IgnoreConditions, None, &NodeDelivery::plain(), &mut Backpressure::default());
+
+        // An inbox group reads the feed itself, and reports its own gaps.
+        for MatchedSession { session, qos, .. } in self.subscriptions.all_members(EventsGap::TOPIC) {
+            self.delivery.record_missed_event(&session, qos == QoS::AtMostOnce || !session.has_inbox());
+        }
     }
 
     fn gap_json(&self, missing: Option<MissingEvents>) -> String {
@@ -33,8 +41,11 @@ impl Events {
 
         let message = Arc::new(event_message(EventsGap::TOPIC, self.gap_json(None)));
         let now = self.lease.now();
-        let wanted =
+        let mut wanted =
             self.subscriptions.matching_sessions(&message, &IgnoreConditions, None, &NodeDelivery::plain()).sessions;
+        wanted.extend(self.subscriptions.all_members(EventsGap::TOPIC));
+        merge_by_session(&mut wanted);
+
         for MatchedSession { session, qos, subscription_ids, .. } in wanted {
             if missed.contains(&session.number) {
                 let delivery = Delivery { subscription_ids, ..Delivery::new(message.clone(), qos, now) };

@@ -240,6 +240,18 @@ impl Subscriptions {
         sessions
     }
 
+    /// Returns every member of the shared subscriptions that match the topic. Ignores conditions.
+    pub(crate) fn all_members(&self, topic: &str) -> MatchedSessions {
+        let inner = self.inner.read();
+        let mut members = MatchedSessions::new();
+        inner.shared.for_each_match(topic, |group, ()| {
+            let all = inner.groups.members_of(*group).iter();
+            members.extend(all.map(|(session, options)| MatchedSession::new(session, options, None)));
+        });
+
+        members
+    }
+
     /// Returns true if `test` accepts a session with a non-shared subscription that overlaps one of the filters.
     pub(crate) fn any_overlapping(&self, filters: &[String], test: impl Fn(&Arc<ClientSession>) -> bool) -> bool {
         self.inner.read().table.any_overlapping(filters, |subscriber| test(&subscriber.0))
@@ -297,15 +309,7 @@ impl Subscriptions {
 
     /// Returns the members that have an inbox, of all shared subscriptions that match the topic.
     pub(crate) fn members_with_inbox(&self, topic: &str) -> Vec<Arc<ClientSession>> {
-        let inner = self.inner.read();
-        let mut members = Vec::new();
-        inner.shared.for_each_match(topic, |group, ()| {
-            if let Some(name) = inner.groups.name(*group) {
-                members.extend(inner.groups.sessions_of(name).filter(|member| member.has_inbox()).cloned());
-            }
-        });
-
-        members
+        self.all_members(topic).into_iter().map(|member| member.session).filter(|member| member.has_inbox()).collect()
     }
 
     /// Returns up to `max` connected members of a shared subscription, and whether each reads it from an inbox.

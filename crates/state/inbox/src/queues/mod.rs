@@ -108,12 +108,11 @@ impl Queues {
 
     /// Counts a dropped event, so that the subscriber can be notified of it.
     pub(crate) fn record_missed_event(&mut self, stored: &mut Snapshot, slot: Slot) {
-        let has_format_11 = stored.has_format_11();
-        let Some(Inbox { connection: Some(connection), node, .. }) = stored.inboxes.get_mut(slot) else {
-            stored.missed_events.extend(has_format_11.then_some(slot));
-            return;
-        };
+        if stored.has_format_11() {
+            stored.missed_events.insert(slot);
+        }
 
+        let Some(Inbox { connection: Some(connection), node, .. }) = stored.inboxes.get_mut(slot) else { return };
         connection.missed_events = connection.missed_events.saturating_add(1);
         if connection.mark_changed(stored.index) {
             self.record_change(*node, stored.index, connection.attachment);

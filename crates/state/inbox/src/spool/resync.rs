@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rollcall_types::{ClientId, PartitionId};
+use rollcall_types::{ClientId, FeedPosition, PartitionId};
 use serde::{Deserialize, Serialize};
 
 /// Once the listed client ids of one resync have this size, a further list starts a scan of all clients instead.
@@ -108,36 +108,53 @@ pub enum ResyncAction {
         next: Option<ClientId>,
     },
     Cancel,
+    /// Follows a request for wills: the sink has missed none up to this position. Since format 11.
+    MissedAfter(FeedPosition),
 }
 
+/// For each unfinished resync of wills, the position up to which its sink has missed none. Since format 11.
+pub(crate) type WillBounds = BTreeMap<(PartitionId, Arc<str>), FeedPosition>;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resyncs(BTreeMap<(PartitionId, Arc<str>), Resync>);
+pub struct Resyncs {
+    pending: BTreeMap<(PartitionId, Arc<str>), Resync>,
+    /// Stored in a section of its own.
+    #[serde(skip)]
+    pub(crate) will_bounds: WillBounds,
+}
 
 impl Resyncs {
     /// Returns the unfinished resyncs of a partition, with their keys.
     pub fn of(&self, partition: PartitionId) -> impl Iterator<Item = (&Arc<str>, &Resync)> {
-        self.0.iter().filter(move |(key, _)| key.0 == partition).map(|((_, sink), resync)| (sink, resync))
+        self.pending.iter().filter(move |(key, _)| key.0 == partition).map(|((_, sink), resync)| (sink, resync))
+    }
+
+    /// A will up to this position must not be repeated: it is old, and may contradict newer messages.
+    #[must_use]
+    pub fn will_bound(&self, partition: PartitionId, sink: &str) -> Option<FeedPosition> {
+        self.will_bounds.get(&(partition, ResyncKind::Wills.key(sink))).copied()
     }
 
     /// Returns true if the sink has an unfinished resync of statuses.
     #[must_use]
     pub fn has_sink(&self, name: &str) -> bool {
-        self.0.keys().any(|(_, sink)| **sink == *name)
+        self.pending.keys().any(|(_, sink)| **sink == *name)
     }
 
     /// Returns false if the update lists clients and would start a scan instead.
     pub(super) fn fits(&self, ResyncUpdate { partition, sink, action }: &ResyncUpdate) -> bool {
         !matches!(action, ResyncAction::Request(_))
-            || self.0.get(&(*partition, sink.clone())).is_none_or(Resync::has_capacity)
+            || self.pending.get(&(*partition, sink.clone())).is_none_or(Resync::has_capacity)
     }
 
     pub(super) fn remove_sink(&mut self, name: &str) {
-        self.0.retain(|(_, key), _| *ResyncKind::parse_key(key).1 != *name);
+        self.pending.retain(|(_, key), _| *ResyncKind::parse_key(key).1 != *name);
+        self.will_bounds.retain(|key, _| self.pending.contains_key(key));
     }
 
     pub(super) fn apply(&mut self, ResyncUpdate { partition, sink, action }: &ResyncUpdate) {
         let key = (*partition, sink.clone());
-        let mut resync = self.0.remove(&key).unwrap_or_default();
+        let mut resync = self.pending.remove(&key).unwrap_or_default();
         match action {
             ResyncAction::Request(clients) if resync.has_capacity() => resync.clients.extend(clients.iter().cloned()),
             ResyncAction::Request(_) | ResyncAction::RequestAll => resync.scan.get_or_insert_default().request_again(),
@@ -151,11 +168,17 @@ impl Resyncs {
                     resync.scan = scan.advanced(next.as_ref());
                 }
             }
-            ResyncAction::Cancel => return,
+            ResyncAction::Cancel => resync = Resync::default(),
+            ResyncAction::MissedAfter(position) => {
+                let bound = self.will_bounds.entry(key.clone()).or_insert(*position);
+                *bound = (*bound).min(*position);
+            }
         }
 
-        if resync != Resync::default() {
-            self.0.insert(key, resync);
+        if resync == Resync::default() {
+            self.will_bounds.remove(&key);
+        } else {
+            self.pending.insert(key, resync);
         }
     }
 }

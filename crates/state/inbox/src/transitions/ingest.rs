@@ -6,7 +6,7 @@ use rollcall_types::{Epoch, PartitionId};
 
 use super::publish::delivery_with_options;
 use crate::command::{Ingest, IngestSource, Publish, Repetition};
-use crate::missed::{FeedRange, FeedSubscriber, RepetitionStep};
+use crate::missed::{FeedRange, FeedSubscriber, GAP_TOPIC, RepetitionStep};
 use crate::outcome::{EndedSession, Outcome};
 use crate::parts::delivery::Delivery;
 use crate::parts::inbox::Slot;
@@ -103,6 +103,19 @@ impl InboxState {
     pub(crate) fn record_feed_gap(&mut self, range: FeedRange, kinds: &[ResyncKind]) {
         for kind in kinds {
             self.stored.missed.record(FeedSubscriber::All, *kind, range);
+        }
+
+        // The other subscribers get a notice with the range, from the batch that passes the gap.
+        let mut shares = Vec::new();
+        self.routing.filters.shared.for_each_match(GAP_TOPIC, |filter, ()| shares.push(filter.clone()));
+        shares.iter().for_each(|filter| self.notify_members_of_gap(filter));
+    }
+
+    /// Any member may hold the state that the missed messages would have changed.
+    pub(super) fn notify_members_of_gap(&mut self, filter: &str) {
+        let Some(members) = self.routing.filters.members(filter) else { return };
+        for slot in members.connected.keys().chain(members.offline.keys()) {
+            self.queues.record_missed_event(&mut self.stored, *slot);
         }
     }
 

@@ -19,7 +19,7 @@ use rollcall_types::{ClientId, Epoch, InboxGroup, Message, QoS, QueuePolicy};
 
 use crate::command::{DirectMessage, Exports, Operation, Publish, Republish, RepublishAction};
 use crate::limits::{Allowance, storage::QueueLoad};
-use crate::missed::{FeedRange, FeedSubscriber};
+use crate::missed::{FeedRange, FeedSubscriber, GAP_TOPIC};
 use crate::outcome::{EnqueueResult, Outcome};
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::{Inbox, Slot};
@@ -155,6 +155,10 @@ impl InboxState {
         if let Some(delivery) = Delivery::direct(direct, position, now) {
             let incoming = IncomingMessage { message: &direct.message, id: direct.id, feed: None, recipients: 1 };
             self.enqueue(slot, delivery, incoming, &mut queued);
+        }
+
+        if queued.inboxes > 0 && direct.message.topic == GAP_TOPIC {
+            self.stored.missed_events.remove(&slot);
         }
 
         Some(Outcome::Queued(queued))
@@ -475,6 +479,10 @@ impl InboxState {
             (None, None) => return,
         };
         self.stored.missed.record(subscriber, kind, range);
+
+        if let Some(filter) = delivery.shared() {
+            self.notify_members_of_gap(filter);
+        }
 
         if let Some(slot) = slot.filter(|_| kind == ResyncKind::Wills) {
             self.queues.record_missed_event(&mut self.stored, slot);

@@ -28,6 +28,7 @@ use crate::command::{
 };
 use crate::loss_reason::LossReason;
 use crate::losses::Loss;
+use crate::missed::queues_gap_notices;
 use crate::outcome::{AttachResult, EndedSession, Outcome};
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::{Connection, Inbox, Slot};
@@ -121,6 +122,12 @@ impl InboxState {
             inbox.login = Login::new(&attach.username, &attach.identity);
         }
 
+        // A notice that passes through the inbox is owed until it is there, however short this connection is.
+        let has_missed_events = self.stored.missed_events.contains(&slot);
+        if has_missed_events && !inbox.subscriptions.iter().any(queues_gap_notices) {
+            self.stored.missed_events.remove(&slot);
+        }
+
         // Give the connection a new attachment id, which its later commands carry.
         self.stored.last_attachment.0 += 1;
         self.queues.attachments.insert(self.stored.last_attachment, slot);
@@ -128,7 +135,7 @@ impl InboxState {
             attachment: self.stored.last_attachment,
             incarnation: owner.incarnation,
             last_progress_at: self.stored.time,
-            missed_events: self.stored.missed_events.remove(&slot).into(),
+            missed_events: has_missed_events.into(),
             import_buffer: (attach.expects_import && !is_resumed).then(Box::default),
             last_change_index: None,
         }));

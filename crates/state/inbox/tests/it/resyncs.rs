@@ -153,3 +153,19 @@ fn an_initial_load_is_requested_once_for_each_fingerprint_and_again_for_a_recrea
     change(&mut world, SpoolChange::Remove { spool: SpoolId::Sink("out".into()), tail: SpoolPosition::default() });
     assert_eq!(world.state.spools().initial_load("out"), None);
 }
+
+#[test]
+fn a_resync_of_wills_keeps_the_earliest_bound_until_it_ends() {
+    let at = |index| FeedPosition { index: LogIndex(index), ordinal: 0 };
+    let apply = |world: &mut World, action| {
+        let updates = vec![ResyncUpdate { partition: PARTITION, sink: ResyncKind::Wills.key("out"), action }];
+        change(world, SpoolChange::Resync { with: None, updates });
+        world.state.spools().resyncs().will_bound(PARTITION, "out")
+    };
+
+    let mut world = world();
+    apply(&mut world, ResyncAction::RequestAll);
+    apply(&mut world, ResyncAction::MissedAfter(at(7)));
+    assert_eq!(apply(&mut world, ResyncAction::MissedAfter(at(9))), Some(at(7)));
+    assert_eq!(apply(&mut world, scanned(None, None)), None);
+}

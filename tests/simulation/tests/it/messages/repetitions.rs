@@ -13,9 +13,9 @@ const FILTERS: [&str; 4] = ["status/#", "$events/client_connected", "$events/cli
 const CHECK_INTERVAL_MS: u64 = 500;
 const CHECKS_MAX: usize = 40;
 
-fn subscribe(c: &mut Cluster, node: u64, id: &str) -> Client {
+fn subscribe(c: &mut Cluster, node: u64, id: &str, filters: &[&str]) -> Client {
     let backend = c.connect(node, Connect::persistent(id));
-    FILTERS.into_iter().for_each(|filter| c.subscribe(&backend, filter, AtLeastOnce));
+    filters.iter().for_each(|filter| c.subscribe(&backend, filter, AtLeastOnce));
     backend
 }
 
@@ -38,6 +38,7 @@ fn expect_status(c: &mut Cluster, backend: &Client, ids: &[String]) -> Check {
             read += 1;
             match serde_json::from_str::<Value>(&payload) {
                 Ok(event) if event["event"] == "events.gap" => has_notice = true,
+                Ok(event) if event["online"].is_null() => {}
                 Ok(event) => _ = online.insert(event["clientid"].as_str().unwrap().to_owned(), event["online"] == true),
                 Err(_) => _ = wills.insert(payload.trim_end().to_owned()),
             }
@@ -58,7 +59,7 @@ fn the_end_of_the_storage_leaves_no_wrong_status() {
     setup.groups.inbox_limits.group_bytes = 200_000;
 
     passes(setup, |c| {
-        subscribe(c, 1, "backend").disconnect();
+        subscribe(c, 1, "backend", &FILTERS).disconnect();
 
         let ids = Vec::from_iter((0..30).map(|number| format!("car{number}")));
         for id in &ids {
@@ -72,6 +73,13 @@ fn the_end_of_the_storage_leaves_no_wrong_status() {
         let _returned = device(c, other, &ids[29], 0);
         c.kill(leader);
 
+        // This connection ends before it gets its notice.
+        c.connect(other, Connect::persistent("probe")).disconnect();
+        let brief = c.begin_connect(other, Connect::persistent("backend"));
+        brief.limit_acknowledgements(0);
+        c.until("the first message", |_| !brief.payloads().is_empty());
+        brief.abort();
+
         let backend = c.connect(other, Connect::persistent("backend"));
         expect_status(c, &backend, &ids)
     });
@@ -79,9 +87,18 @@ fn the_end_of_the_storage_leaves_no_wrong_status() {
 
 #[test]
 fn a_gap_in_the_feed_leaves_no_wrong_status() {
+    recovers_from_a_gap(&FILTERS);
+}
+
+#[test]
+fn a_gap_in_the_feed_leaves_no_wrong_status_in_a_shared_subscription() {
+    recovers_from_a_gap(&["status/#", "$share/g/$events/#"]);
+}
+
+fn recovers_from_a_gap(filters: &'static [&'static str]) {
     let groups = GroupsConfig { feed_entries_max: 8, ..GroupsConfig::default() };
 
-    passes(Setup { nodes: 2, holders: 2, partitions: 2, replicas: 1, groups, ..Setup::default() }, |c| {
+    passes(Setup { nodes: 2, holders: 2, partitions: 2, replicas: 1, groups, ..Setup::default() }, move |c| {
         let ids_in = |name: &str, partition, count| {
             Vec::from_iter((0..).map(|n| format!("{name}{n}")).filter(|id| c.partition_of(id) == partition).take(count))
         };
@@ -90,7 +107,7 @@ fn a_gap_in_the_feed_leaves_no_wrong_status() {
 
         let replica = c.leader(0);
         let leader = c.inbox_leader(1);
-        let backend = subscribe(c, leader, &backend);
+        let backend = subscribe(c, leader, &backend, filters);
 
         let stalled = c.lose(Calls::of(Kind::ReadFeed).from(leader).replies());
         for id in ids.iter().rev() {

@@ -266,12 +266,12 @@ async fn a_subscriber_that_missed_events_gets_a_gap_notice_once_its_queue_has_sp
 }
 
 #[tokio::test]
-async fn a_feed_gap_is_reported_to_notice_subscribers_except_shared_groups() {
+async fn a_feed_gap_is_reported_to_each_subscriber_and_each_member() {
     let world = World::default();
     let watcher = world.connect("watcher").await;
-    let member = world.connect("member").await;
+    let members = [world.connect("first").await, world.connect("second").await];
     world.subscribe(&watcher, "$events/gap");
-    world.subscribe(&member, "$share/g/$events/#");
+    members.iter().for_each(|member| world.subscribe(member, "$share/g/$events/#"));
 
     let to = FeedPosition { index: LogIndex(70_000), ordinal: 2 };
     world.broker.events.report_gap(MissingEvents { partition: PartitionId(3), from: None, to });
@@ -279,5 +279,9 @@ async fn a_feed_gap_is_reported_to_notice_subscribers_except_shared_groups() {
     let told = r#""partition":3,"from":null,"to":{"index":70000,"ordinal":2}}"#;
     let got = payloads(&watcher);
     assert!(got.len() == 1 && got[0].ends_with(told), "{got:?}");
-    assert_eq!(topics(member.connection()), Vec::<String>::new());
+
+    world.broker.reconciler.reconcile(Vec::new(), Vec::new());
+    for member in &members {
+        assert_eq!(topics(member.connection()).iter().filter(|topic| *topic == "$events/gap").count(), 1);
+    }
 }
