@@ -128,7 +128,9 @@ pub(crate) async fn report(leader: &GroupLeader) {
                 SpoolId::Source(name) => {
                     let dead = spools.get(&SpoolId::SourceDeadLetters(name.clone())).map_or(0, Spool::pending_records);
                     set(SOURCE_DEAD_LETTERS, "source", name, dead + spool.pending_records());
-                    set(SOURCE_FAILING, "source", name, is_failing);
+
+                    let is_enabled = leader.node.sources.load().get(name).is_some_and(|source| source.enabled);
+                    set(SOURCE_FAILING, "source", name, u64::from(is_enabled && spool.health != Health::Connected));
                 }
                 SpoolId::MessageHistory => _ = set(HISTORY_BYTES, "history", "messages", spool.pending_bytes()),
                 SpoolId::ConnectionHistory => _ = set(HISTORY_BYTES, "history", "connections", spool.pending_bytes()),

@@ -1,6 +1,7 @@
 //! Tracks the active alarms over time, and decides which events to publish.
 
 use rollcall_contracts::{ActiveAlarm, Alarm, AlarmEvent, AlarmKind, AlarmRecord, AlarmState};
+use rollcall_types::Incarnation;
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
@@ -27,7 +28,8 @@ type Key = (AlarmKind, String);
 /// What this node can publish at the moment.
 #[derive(Clone, Copy)]
 pub(super) struct Announcer {
-    pub(super) has_lease: bool,
+    /// `None` without a lease.
+    pub(super) incarnation: Option<Incarnation>,
     /// True for the leader of the cluster group.
     pub(super) is_leader: bool,
 }
@@ -52,6 +54,8 @@ pub(super) struct AlarmBoard {
     /// The time of the first lease. Until then the node is expected to be unready.
     serves_since: Option<Instant>,
     was_leader: bool,
+    /// The last incarnation that published events.
+    incarnation: Option<Incarnation>,
 }
 
 impl AlarmBoard {
@@ -64,6 +68,7 @@ impl AlarmBoard {
             inherited: BTreeMap::new(),
             serves_since: None,
             was_leader: false,
+            incarnation: None,
         }
     }
 
@@ -150,32 +155,30 @@ impl AlarmBoard {
         self.waiting.push_back((now, event));
     }
 
-    /// Returns the events to publish now. A new leader repeats what the previous one may not have published.
+    /// Returns the events to publish now. A new leader repeats what the previous one may not have published. A node
+    /// that was down repeats its own alarms, which the leader has cleared meanwhile.
     pub(super) fn take_events(&mut self, announcer: Announcer, now: Instant) -> Vec<AlarmEvent> {
-        self.serves_since = self.serves_since.or(announcer.has_lease.then_some(now));
+        self.serves_since = self.serves_since.or(announcer.incarnation.map(|_| now));
         let is_about_cluster = |event: &AlarmEvent| event.alarm.node.is_none();
         if !announcer.is_leader {
             self.was_leader = false;
             self.waiting.retain(|(at, event)| !is_about_cluster(event) || now < *at + HANDOVER_WINDOW);
         }
 
-        if !announcer.has_lease {
-            return Vec::new();
-        }
+        let Some(incarnation) = announcer.incarnation else { return Vec::new() };
 
         let (due, kept): (VecDeque<_>, _) =
             self.waiting.drain(..).partition(|(_, event)| announcer.is_leader || !is_about_cluster(event));
         self.waiting = kept;
 
         let mut events: Vec<_> = due.into_iter().map(|(_, event)| event).collect();
-        if announcer.is_leader && !std::mem::replace(&mut self.was_leader, true) {
-            for Entry { alarm, .. } in self.active.values().filter(|one| one.is_raised && one.alarm.node.is_none()) {
-                if !events
-                    .iter()
-                    .any(|event| (&event.alarm.name, &event.alarm.subject) == (&alarm.name, &alarm.subject))
-                {
-                    events.push(AlarmEvent { is_raised: true, alarm: alarm.clone(), at_ms: alarm.since });
-                }
+        let is_new_leader = announcer.is_leader && !std::mem::replace(&mut self.was_leader, true);
+        let has_returned = self.incarnation.replace(incarnation).is_some_and(|earlier| earlier != incarnation);
+        let is_repeated = |alarm: &ActiveAlarm| if alarm.node.is_none() { is_new_leader } else { has_returned };
+
+        for Entry { alarm, .. } in self.active.values().filter(|one| one.is_raised && is_repeated(&one.alarm)) {
+            if !events.iter().any(|event| (&event.alarm.name, &event.alarm.subject) == (&alarm.name, &alarm.subject)) {
+                events.push(AlarmEvent { is_raised: true, alarm: alarm.clone(), at_ms: alarm.since });
             }
         }
 
@@ -205,6 +208,8 @@ fn is_expected_at_start(kind: AlarmKind, age: Duration) -> bool {
     match kind {
         AlarmKind::GroupUnavailable | AlarmKind::NoQuorum => age < STARTUP_GRACE,
         AlarmKind::NodeDown => true,
+        // A drained node gets no lease, so its start would never end.
+        AlarmKind::Paused => false,
         _ => kind.makes_node_unready(),
     }
 }
@@ -221,9 +226,9 @@ fn join(mut messages: Vec<String>) -> String {
 mod tests {
     use super::*;
 
-    const FOLLOWER: Announcer = Announcer { has_lease: true, is_leader: false };
-    const LEADER: Announcer = Announcer { has_lease: true, is_leader: true };
-    const NO_LEASE: Announcer = Announcer { has_lease: false, is_leader: false };
+    const FOLLOWER: Announcer = Announcer { incarnation: Some(Incarnation(1)), is_leader: false };
+    const LEADER: Announcer = Announcer { incarnation: Some(Incarnation(1)), is_leader: true };
+    const NO_LEASE: Announcer = Announcer { incarnation: None, is_leader: false };
 
     /// Runs one check per second, and returns the events of each period.
     fn events(periods: &[(u64, Announcer, &[AlarmKind])]) -> Vec<String> {
@@ -249,6 +254,22 @@ mod tests {
         let unready = &[AlarmKind::NoLeader][..];
         let periods = [(60, NO_LEASE, unready), (2, FOLLOWER, unready), (1, FOLLOWER, &[]), (2, FOLLOWER, unready)];
         assert_eq!(events(&periods), ["", "", "", ""]);
+    }
+
+    #[test]
+    fn a_node_that_was_down_raises_its_lasting_alarm_again() {
+        let returned = Announcer { incarnation: Some(Incarnation(2)), ..FOLLOWER };
+        let lasting = &[AlarmKind::NoLeader][..];
+
+        let raised = events(&[(120, FOLLOWER, lasting), (9, NO_LEASE, lasting), (9, returned, lasting)]);
+
+        assert_eq!(raised, ["+no_leader", "", "+no_leader"]);
+    }
+
+    #[test]
+    fn a_node_that_starts_drained_raises_that() {
+        let drained = &[AlarmKind::Paused][..];
+        assert_eq!(events(&[(9, NO_LEASE, drained), (1, FOLLOWER, &[])]), ["", "+paused -paused"]);
     }
 
     #[test]
@@ -305,7 +326,7 @@ mod tests {
         let mut events = Vec::new();
         for now in (0..20).map(|seconds| start + Duration::from_secs(seconds)) {
             board.update(vec![alarm("lasts")], now, 0);
-            events.extend(board.take_events(Announcer { has_lease: true, is_leader: false }, now));
+            events.extend(board.take_events(Announcer { incarnation: Some(Incarnation(1)), is_leader: false }, now));
         }
 
         let events = Vec::from_iter(events.iter().map(|event| (event.alarm.subject.as_str(), event.is_raised)));

@@ -193,7 +193,7 @@ impl AlarmMonitor {
 
             let alarms = self.detect();
             let announcer = Announcer {
-                has_lease: self.member.gate.serving().is_some(),
+                incarnation: self.member.gate.serving(),
                 is_leader: self.member.replication.groups().cluster().handle().is_leader(),
             };
 
@@ -217,7 +217,7 @@ impl AlarmMonitor {
     }
 
     fn recorder_role(&self, announcer: Announcer) -> RecorderRole<'_> {
-        if !announcer.has_lease && self.member.replication.groups().missing_quorum().is_some() {
+        if announcer.incarnation.is_none() && self.member.replication.groups().missing_quorum().is_some() {
             return RecorderRole::WithoutQuorum { node_name: &self.node_name };
         }
 
