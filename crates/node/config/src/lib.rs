@@ -37,6 +37,7 @@ pub use error::ConfigError;
 pub use file::FILE_BYTES_MAX;
 pub use keys::{KEYS, Key, ValueKind};
 pub use load::LoadedConfig;
+pub use nearest::nearest;
 pub use origin::Origin;
 pub use rollcall_outbound_proxy::{Proxies, Route};
 pub use rollcall_quota::{Limits, Preset};

@@ -7,7 +7,7 @@ const WORD_BYTES_MIN: usize = 3;
 
 /// Returns the candidate with the smallest edit distance to `given`, or `None` if all are too different. The first
 /// candidate wins a tie.
-pub(crate) fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
         let distance = if is_truncation_of(given, candidate) { 1 } else { osa_distance(given, candidate) };

@@ -5,7 +5,6 @@ use super::{
     arguments::{ClientsArguments, ClientsCommand, KickArguments},
     client_details,
     listing::Listing,
-    received::Received,
     search_options::ClientSearchOptions,
     table::{optional, protocol, time},
 };
@@ -17,9 +16,16 @@ use rollcall_terminal::{
 };
 use serde_json::json;
 
-/// The number of clients per request.
-const PAGE_SIZE: u64 = 1000;
 const HEADER: [&str; 6] = ["client", "state", "node", "account", "protocol", "since"];
+const CLIENTS: Listing<ClientPage> = Listing {
+    path: "clients",
+    next: |page| page.cursor,
+    cursor_parameter: "cursor",
+    unanswered: |_| &[],
+    header: &HEADER,
+    row: |listed| row(&listed.client),
+};
+
 const FOUND: Listing<FoundClients> = Listing {
     path: "search/clients",
     next: |page| page.next,
@@ -50,45 +56,11 @@ fn search(arguments: &ClientsArguments) -> Result<(), Failure> {
     FOUND.print_search(&arguments.api, criteria, &arguments.options.result, limit)
 }
 
-/// Prints each page of clients as it arrives.
-fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
-    let api = Api::new(&arguments.api)?;
-    let mut filters = String::new();
-    let texts = [("prefix", &arguments.prefix), ("node", &arguments.node), ("username", &arguments.username)];
-    for (name, value) in texts {
-        if let Some(value) = value {
-            filters.push_str(&format!("&{name}={}", encode_segment(value)));
-        }
-    }
+fn list(ClientsArguments { prefix, node, username, online, limit, api, .. }: &ClientsArguments) -> Result<(), Failure> {
+    let online = online.map(|online| online.to_string());
+    let filters = [("prefix", prefix), ("node", node), ("username", username), ("online", &online)];
 
-    if let Some(online) = arguments.online {
-        filters.push_str(&format!("&online={online}"));
-    }
-
-    let mut left = arguments.limit.unwrap_or(u64::MAX);
-    let mut cursor = String::new();
-    let mut widths = Vec::new();
-    let mut with_header = true;
-    while left > 0 {
-        let page: Received<ClientPage> =
-            api.read(&format!("clients?limit={}{filters}{cursor}", PAGE_SIZE.min(left)))?;
-        left -= u64::try_from(page.body.clients.len()).unwrap_or(u64::MAX).min(left);
-
-        if arguments.api.json {
-            page.print_json_lines()?;
-        } else {
-            let rows: Vec<Vec<String>> = page.body.clients.iter().map(|listed| row(&listed.client)).collect();
-            output::print(output::table(&HEADER, &rows, &mut widths, with_header))?;
-            with_header = false;
-        }
-
-        match page.body.cursor {
-            Some(next) => cursor = format!("&cursor={}", encode_segment(&next)),
-            None => break,
-        }
-    }
-
-    Ok(())
+    CLIENTS.print(api, &filters, limit.and_then(|limit| usize::try_from(limit).ok()))
 }
 
 fn row(client: &Client) -> Vec<String> {

@@ -4,6 +4,7 @@ use super::{
     Api,
     arguments::ManagementArguments,
     duration::parse_duration_ms,
+    no_match,
     received::{List, Received},
     table::{optional, table, time},
 };
@@ -147,8 +148,14 @@ fn messages(MessagesArguments { topic, client_id, condition, range }: &MessagesA
         .collect();
 
     let path = format!("messages?{query}{}", range.parameter());
-    let pages = read_pages::<Messages>(&Api::new(&range.api)?, &path, range.limit, |page| page.next.as_deref())?;
+    let api = Api::new(&range.api)?;
+    let pages = read_pages::<Messages>(&api, &path, range.limit, |page| page.next.as_deref())?;
     range.report_shorter_range(pages.first().and_then(|page| page.body.records_begin_at));
+
+    if pages.iter().all(|page| page.body.messages.is_empty()) {
+        no_match::report(&filters, || recorded_names(&api));
+        output::print_stderr("note: the history records only the topics that its settings select");
+    }
 
     if range.api.json {
         return pages.iter().try_for_each(Received::print_json_lines);
@@ -167,6 +174,12 @@ fn messages(MessagesArguments { topic, client_id, condition, range }: &MessagesA
     output::print(table(&["time", "id", "client", "topic", "qos", "payload"], records, row))
 }
 
+/// Returns the topics and the publishers of the oldest records, if those can be read.
+fn recorded_names(api: &Api) -> Vec<String> {
+    let page = api.read::<Received<Messages>>("messages");
+    page.into_iter().flat_map(|page| page.body.messages).flat_map(|one| [one.message.topic, one.client_id]).collect()
+}
+
 fn trace(TraceArguments { message, client_id }: &TraceArguments) -> Result<(), Failure> {
     let query = client_id.as_ref().map(|id| format!("?client_id={}", encode_segment(id))).unwrap_or_default();
     let Received::<Trace> { body: trace, json } =
@@ -178,6 +191,10 @@ fn trace(TraceArguments { message, client_id }: &TraceArguments) -> Result<(), F
     let gaps = [(&trace.unanswered, "did not respond"), (&trace.incomplete, "may have forgotten or omitted steps")];
     for (nodes, warning) in gaps {
         nodes.iter().for_each(|node| output::print_stderr(format_args!("{} {warning}", output::printable(node))));
+    }
+
+    if trace.omits_waiting_sessions {
+        output::print_stderr("note: a session in which the message still waits is listed only with --client-id");
     }
 
     let row = |Recipient { client_id, result, reason, reason_is_inferred, steps }: &Recipient| {
@@ -196,6 +213,10 @@ fn connections(ConnectionsArguments { client_id, range }: &ConnectionsArguments)
     range.report_shorter_range(pages.first().and_then(|page| page.body.records_begin_at));
 
     let events = pages.iter().flat_map(|page| &page.body.events);
+    if events.clone().next().is_none() {
+        output::print_stderr(format_args!("no connect or disconnect of {client_id:?} is recorded for this time"));
+    }
+
     if range.api.json {
         let mut summary = pages.first().map(|page| page.json.clone()).unwrap_or_default();
         summary[Connections::FIELD] = events.cloned().collect();
@@ -211,9 +232,11 @@ fn connections(ConnectionsArguments { client_id, range }: &ConnectionsArguments)
     output::print(table(&["time", "event", "node", "address", "reason"], events, row))?;
 
     match pages.first().and_then(|page| page.body.online_share.zip(page.body.covered_ms)) {
-        Some((share, covered_ms)) => {
-            output::line(format_args!("online {:.1} % of {} s", 100.0 * share, covered_ms / 1_000))
-        }
+        Some((share, covered_ms)) => output::line(format_args!(
+            "online {:.1} % of {} s (an estimate if a node failed)",
+            100.0 * share,
+            covered_ms / 1_000
+        )),
         None => Ok(()),
     }
 }

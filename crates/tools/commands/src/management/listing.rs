@@ -3,6 +3,7 @@
 use super::{
     Api,
     arguments::ManagementArguments,
+    no_match,
     received::{List, Received},
     search_options::{Criteria, ResultOptions},
 };
@@ -52,15 +53,15 @@ impl<L: List> Listing<'_, L> {
         let (start, filters): (Vec<_>, Vec<_>) =
             filters.iter().copied().partition(|(name, _)| *name == self.cursor_parameter);
         let api = self.connect(arguments)?;
-        let filters = parameters(&filters);
+        let query = parameters(&filters);
         let mut left = limit.unwrap_or(usize::MAX);
 
         let mut cursor = parameters(&start);
         let mut widths = Vec::new();
         let mut unanswered = Vec::new();
+        let mut is_empty = true;
         while left > 0 {
-            let page: Received<L> =
-                api.read(&format!("{}?limit={}{filters}{cursor}", self.path, PAGE_SIZE.min(left)))?;
+            let page: Received<L> = api.read(&format!("{}?limit={}{query}{cursor}", self.path, PAGE_SIZE.min(left)))?;
             for node in (self.unanswered)(&page.body) {
                 if !unanswered.contains(node) {
                     output::print_stderr(format_args!("{} did not respond: the list is incomplete", printable(node)));
@@ -71,6 +72,7 @@ impl<L: List> Listing<'_, L> {
             inspect(&page.body);
             let found = page.body.items();
             left = left.saturating_sub(found.len());
+            is_empty &= found.is_empty();
 
             if arguments.json {
                 page.print_json_lines()?;
@@ -82,11 +84,22 @@ impl<L: List> Listing<'_, L> {
 
             match (self.next)(page.body) {
                 None => break,
+                Some(_) if left == 0 => output::print_stderr("more may follow; see --limit"),
                 Some(next) => cursor = format!("&{}={}", self.cursor_parameter, encode_segment(&next)),
             }
         }
 
+        if is_empty && limit != Some(0) {
+            no_match::report(&filters, || self.first_cells(&api));
+        }
+
         Ok(())
+    }
+
+    /// Returns the values on the first page of the unfiltered list, if that can be read.
+    fn first_cells(&self, api: &Api) -> Vec<String> {
+        let page = api.read::<Received<L>>(&format!("{}?limit={PAGE_SIZE}", self.path));
+        page.iter().flat_map(|page| page.body.items()).flat_map(self.row).collect()
     }
 
     /// Prints the matches of a search, or their number.

@@ -28,6 +28,7 @@ pub mod log_level;
 pub mod logins;
 pub mod manifests;
 pub mod membership;
+mod no_match;
 pub mod node_status;
 pub mod policies;
 mod policy_report;

@@ -24,6 +24,10 @@ pub fn list(arguments: &RefusalsArguments) -> Result<(), Failure> {
         ));
     }
 
+    if found.body.cursor.is_some() {
+        output::print_stderr(format_args!("older rejections are not listed: raise --limit, or search for a text"));
+    }
+
     if arguments.api.json {
         return found.print_json_lines();
     }

@@ -56,9 +56,9 @@ const FOUND: Listing<FoundSubscriptions> = Listing {
 
 const SLOW: Listing<SlowSubscribers> = Listing {
     path: "slow-subscribers",
-    next: |_| None,
+    next: |page| page.cursor,
     unanswered: |page| page.unanswered.as_slice(),
-    cursor_parameter: "after",
+    cursor_parameter: "cursor",
     header: &["client", "node", "delay", "queued", "in flight", "dropped"],
     row: |one| {
         let delay = format!("{} ms", one.delay_ms);

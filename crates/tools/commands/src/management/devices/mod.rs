@@ -6,7 +6,10 @@ mod sheet;
 mod show;
 pub(super) mod transfer;
 
-use super::{Api, Method, arguments::ManagementArguments, consent, findings::print_warnings, received::Received};
+use super::{
+    Api, Method, arguments::ManagementArguments, consent, findings::print_warnings, listing::Listing,
+    received::Received,
+};
 use crate::utc::utc;
 use clap::{Args, Subcommand, ValueEnum};
 use decommission::DecommissionArguments;
@@ -21,8 +24,6 @@ use rollcall_terminal::{
 use serde_json::json;
 use transfer::{ExportArguments, ImportArguments};
 
-/// The number of identities per request.
-const PAGE_SIZE: usize = 1000;
 const HEADER: [&str; 4] = ["client", "state", "created", "properties"];
 
 #[derive(Subcommand, Debug)]
@@ -255,27 +256,15 @@ fn print(device: &DeviceArguments, received: &Received<DeviceIdentity>) -> Resul
 }
 
 /// Prints each page as it arrives. In JSON, each identity is one line.
-fn list(arguments: &ListArguments) -> Result<(), Failure> {
-    let api = Api::new(&arguments.api)?;
-    let prefix = encode_segment(arguments.prefix.as_deref().unwrap_or_default());
+fn list(ListArguments { prefix, limit, api, .. }: &ListArguments) -> Result<(), Failure> {
+    let listing = Listing::<DeviceIdentities> {
+        path: "device-identities",
+        next: |page| page.next,
+        cursor_parameter: "after",
+        unanswered: |_| &[],
+        header: &HEADER,
+        row,
+    };
 
-    let mut left = arguments.limit.unwrap_or(usize::MAX);
-    let mut after = Some(String::new());
-    let mut widths = Vec::new();
-    while let Some(from) = after.take().filter(|_| left > 0) {
-        let query = format!("limit={}&prefix={prefix}&after={}", left.min(PAGE_SIZE), encode_segment(&from));
-        let page: Received<DeviceIdentities> = api.read(&format!("device-identities?{query}"))?;
-        match arguments.api.json {
-            true => page.print_json_lines()?,
-            false => {
-                let rows: Vec<_> = page.body.device_identities.iter().map(row).collect();
-                output::print(output::table(&HEADER, &rows, &mut widths, from.is_empty()))?;
-            }
-        }
-
-        left = left.saturating_sub(page.body.device_identities.len());
-        after = page.body.next;
-    }
-
-    Ok(())
+    listing.print(api, &[("prefix", prefix)], *limit)
 }

@@ -6,11 +6,15 @@ use crate::management::{
     arguments::ManagementArguments,
     devices::transfer::read_file,
     listing::parameters,
+    no_match::suggestion,
     received::Received,
     table::{cells, optional, table, time},
 };
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
-use rollcall_api_model::{GivenRollCall, LabelCount, LastRejection, MissingDevice, MissingUser, RollCall};
+use rollcall_api_model::{
+    FleetLabels, GivenRollCall, LabelCount, LabelCounts, LastRejection, MissingDevice, MissingUser, RollCall,
+};
+use rollcall_client::http::encode_segment;
 use rollcall_import::sheet::{Sheet, SheetOptions, UnknownColumns, describe_error};
 use rollcall_terminal::{
     failure::Failure,
@@ -89,10 +93,38 @@ pub fn run(arguments: &RollCallArguments) -> Result<(), Failure> {
         output::print_stderr(no_match_hint(label, value));
     }
 
+    if let Some(hint) = misspelling(arguments, report) {
+        output::print_stderr(hint);
+    }
+
     match &arguments.by {
         Some(label) => print_values(label, &report.values, arguments.limit.into()),
         None => print_missing(report),
     }
+}
+
+/// Names the label or the value that the user may have meant, if the fleet has none like the given one.
+fn misspelling(arguments: &RollCallArguments, report: &RollCall) -> Option<String> {
+    let (only_label, value) = arguments.only.clone().unzip();
+    let label = arguments.by.clone().or(only_label)?;
+    let has_found_label = match &value {
+        Some(value) => !value.is_empty() && report.devices > 0,
+        None => report.values.iter().any(|row| row.value.is_some()),
+    };
+
+    let fleet = FLEETS.path_of(arguments.fleet.as_ref().filter(|_| !has_found_label)?);
+    let api = Api::new(&arguments.api).ok()?;
+
+    let FleetLabels { labels } = api.read(&format!("{fleet}/labels")).ok()?;
+    if !labels.contains(&label) {
+        return Some(format!("the fleet has no label {label:?}{}", suggestion(&label, &labels)));
+    }
+
+    let value = value.filter(|value| !value.is_empty())?;
+    let counts: LabelCounts = api.read(&format!("{fleet}/label-counts?label={}", encode_segment(&label))).ok()?;
+    let hint = suggestion(&value, &Vec::from_iter(counts.values.into_iter().filter_map(|row| row.value)));
+
+    hint.strip_prefix("; ").map(str::to_owned)
 }
 
 fn no_match_hint(label: &str, value: &str) -> String {
