@@ -46,8 +46,7 @@ def never_shows_a_rejected_certificate_as_active(t: Context) -> None:
     browser.one("dialog [name=list]").send_keys(str(folder / "list.pem"))
     browser.click("Review", "dialog")
     browser.submit("Import")
-    browser.shows(state, "revo")
-    assert "Active" not in browser.text(state)
+    browser.shows(state, "Revoked by a list")
     browser.picture("certificate-listed")
 
     (stored,) = t.call("GET", "revocation-lists")["revocation_lists"]
@@ -109,9 +108,9 @@ def finds_retained_topics_that_start_with_a_dollar(t: Context) -> None:
     browser = t.browser
     t.call("POST", "messages", {"topic": "$aws/things/lock", "payload": "1", "qos": 1, "retain": True})
     browser.go("retained")
-    browser.shows("#retained", "Topics that start with $ are not listed")
+    browser.shows("#retained", "Show 1 more topic under $")
 
-    browser.fill("#retained", prefix="$aws" + Keys.ENTER)
+    browser.one("#retained p a").click()
     awaited("the topic is listed", lambda: column(t, "Topic") == ["$aws/things/lock"])
     browser.click("Clear all")
     browser.submit("Clear all")

@@ -241,6 +241,7 @@ declare namespace Api {
     "not_after": number;
     "not_before": number;
     "registered_at": number;
+    "revoked_by_list"?: boolean;
     "serial": string;
     "source": string;
     "state": Api.CertificateState;
@@ -253,6 +254,7 @@ declare namespace Api {
     "not_after": number;
     "not_before": number;
     "registered_at": number;
+    "revoked_by_list"?: boolean;
     "state": Api.AuthorityState;
   };
   type CertificateState = "ACTIVE" | "INACTIVE" | "REVOKED" | "PENDING_ACTIVATION";
@@ -1431,6 +1433,7 @@ declare namespace Api {
     "matched": boolean;
   };
   type Queue = {
+    "cursor"?: string | null;
     "messages": Array<Api.QueuedMessage>;
     "total": number;
   };
@@ -1505,6 +1508,7 @@ declare namespace Api {
     "why": string;
   };
   type Refusals = {
+    "cursor"?: string | null;
     "refusals": Array<Api.Refusal>;
     "unanswered": Array<string>;
   };
@@ -1858,6 +1862,7 @@ declare namespace Api {
     "queued_messages": number;
   };
   type SlowSubscribers = {
+    "cursor"?: string | null;
     "subscribers": Array<Api.SlowSubscriber>;
     "total": number;
     "unanswered": Array<string>;
@@ -1979,6 +1984,7 @@ declare namespace Api {
   type Trace = {
     "incomplete": Array<string>;
     "message": Api.Record;
+    "omits_waiting_sessions"?: boolean;
     "recipients": Array<Api.Recipient>;
     "unanswered": Array<string>;
   };

@@ -49,6 +49,12 @@ impl<'a> ListedCertificates<'a> {
         is_revoked || issuers.any(|issuer| self.revokes(&[IssuedSerial { issuer, serial }]))
     }
 
+    /// Returns true if a registered CA above the registered CA with this id has revoked it.
+    #[must_use]
+    pub fn contains_authority(&self, id: &str) -> bool {
+        self.authorities.get(id).is_some_and(|(_, is_revoked)| *is_revoked)
+    }
+
     fn revokes(&self, chain: &[IssuedSerial]) -> bool {
         self.lists.iter().any(|list| self.scopes.revokes(list, chain))
     }

@@ -23,6 +23,9 @@ pub struct CertificateAuthority {
     pub common_name: String,
     #[schema(value_type = AuthorityState)]
     pub state: OpenEnum<AuthorityState>,
+    /// True if a revocation list revokes it, whatever its state.
+    #[serde(default)]
+    pub revoked_by_list: bool,
     /// The start of the certificate's validity. This and `not_after` are Unix times in seconds.
     pub not_before: u64,
     pub not_after: u64,
@@ -77,6 +80,9 @@ pub struct Certificate {
     pub client_id: Option<String>,
     #[schema(value_type = CertificateState)]
     pub state: OpenEnum<CertificateState>,
+    /// True if a revocation list revokes it or its authority, whatever its state.
+    #[serde(default)]
+    pub revoked_by_list: bool,
     /// How the certificate was registered: `API`, or `JITP` (just-in-time provisioning).
     pub source: String,
     /// The start of the certificate's validity. This and `not_after` are Unix times in seconds.

@@ -79,6 +79,9 @@ pub struct Finding {
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Refusals {
     pub refusals: Vec<Refusal>,
+    /// The value of `cursor` for the next page; null on the last page.
+    #[serde(default)]
+    pub cursor: Option<String>,
     /// Nodes that did not respond. Their denials are missing from the result.
     pub unanswered: Vec<String>,
 }

@@ -43,7 +43,7 @@ pub struct Connections {
     /// the history covers none of that time or is too long to search in one request.
     pub covered_ms: Option<u64>,
     pub online_ms: Option<u64>,
-    /// From 0 to 1.
+    /// From 0 to 1. It is an estimate if a node has failed.
     pub online_share: Option<f64>,
 }
 
@@ -55,6 +55,9 @@ pub struct Trace {
     pub unanswered: Vec<String>,
     /// Nodes that may have forgotten steps, or have more than they returned.
     pub incomplete: Vec<String>,
+    /// True if persistent sessions may have queued the message without being listed. `client_id` asks for one of them.
+    #[serde(default)]
+    pub omits_waiting_sessions: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -62,6 +62,9 @@ pub struct SlowSubscribers {
     pub subscribers: Vec<SlowSubscriber>,
     /// The number of slow subscribers, including those beyond the limit.
     pub total: u64,
+    /// The value of `cursor` for the next page; null on the last page.
+    #[serde(default)]
+    pub cursor: Option<String>,
     /// Nodes that did not respond. Their clients are missing from the list and the total.
     pub unanswered: Vec<String>,
 }

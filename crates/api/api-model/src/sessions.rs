@@ -37,6 +37,9 @@ pub struct Queue {
     pub messages: Vec<QueuedMessage>,
     /// The number of messages in the whole queue.
     pub total: u32,
+    /// The value of `cursor` for the next page; null on the last page.
+    #[serde(default)]
+    pub cursor: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]

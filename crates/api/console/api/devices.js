@@ -2,7 +2,6 @@
 
 import { query, request, segment } from "./http.js";
 import { can } from "./permissions.js";
-import { contains } from "./search.js";
 
 /** The largest page of the API's lists. */
 const PAGE_MAX = 1000;
@@ -12,9 +11,9 @@ const SEARCHED_FLEETS_MAX = 5;
 /** @typedef {{ ids: string[], isComplete: boolean }} Matches */
 /** @typedef {{ id: string, state: "online" | "offline" | "never_connected" }} Found */
 
-/** @type {(prefix: string, signal: AbortSignal) => Promise<Matches>} */
-async function identities(prefix, signal) {
-  const page = await request(`device-identities${query({ prefix, limit: PAGE_MAX })}`, { signal });
+/** @type {(filter: { prefix?: string, text?: string }, signal: AbortSignal) => Promise<Matches>} */
+async function identities(filter, signal) {
+  const page = await request(`device-identities${query({ ...filter, limit: PAGE_MAX })}`, { signal });
   return { ids: page.device_identities.map(({ client_id }) => client_id), isComplete: !page.next };
 }
 
@@ -34,24 +33,9 @@ async function neverConnectedInFleets(text, signal) {
   return matches;
 }
 
-/**
- * The node filters identities only by prefix, so the result is complete only if they all fit in one page.
- * @type {(text: string, signal: AbortSignal) => Promise<Matches>}
- */
-async function matchingIdentities(text, signal) {
-  if (!can("read")) return neverConnectedInFleets(text, signal);
-
-  const first = await identities("", signal);
-  const ids = first.ids.filter((id) => contains(id, text));
-  if (first.isComplete) return { ids, isComplete: true };
-
-  const [byPrefix, inFleets] = await Promise.all([identities(text, signal), neverConnectedInFleets(text, signal)]);
-  return { ids: [...byPrefix.ids, ...inFleets.ids, ...ids], isComplete: false };
-}
-
 /** @type {(text: string, signal: AbortSignal) => Promise<Matches>} */
 export async function findNeverConnected(text, signal) {
-  const { ids, isComplete } = await matchingIdentities(text, signal);
+  const { ids, isComplete } = await (can("read") ? identities({ text }, signal) : neverConnectedInFleets(text, signal));
   if (ids.length === 0) return { ids, isComplete };
 
   const body = { client_ids: [...new Set(ids)] };
@@ -93,7 +77,7 @@ export async function similarDeviceIds(text, signal) {
   for (const prefix of new Set([chars.slice(0, chars.length / 2).join(""), ""])) {
     const { clients } = await request(`clients${query({ prefix, limit: PAGE_MAX })}`, { signal });
     ids.push(...clients.map(({ client_id }) => client_id));
-    if (can("read")) ids.push(...(await identities(prefix, signal)).ids);
+    if (can("read")) ids.push(...(await identities({ prefix }, signal)).ids);
   }
   return ids;
 }

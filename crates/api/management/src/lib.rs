@@ -16,6 +16,7 @@ mod clients;
 mod cluster;
 mod condition;
 mod consent;
+mod counted_page;
 mod data_port_openapi;
 mod detailed_problem;
 mod device_leftovers;

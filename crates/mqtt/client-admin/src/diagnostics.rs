@@ -67,8 +67,13 @@ impl Diagnostics for ClientAdmin {
         activity
     }
 
-    async fn queued_messages(&self, client_id: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError> {
-        self.inboxes.oldest_messages(client_id, limit).await
+    async fn queued_messages(
+        &self,
+        client_id: &ClientId,
+        from: u64,
+        limit: usize,
+    ) -> Result<QueuedMessages, ControlError> {
+        self.inboxes.oldest_messages(client_id, from, limit).await
     }
 
     async fn search_sessions(

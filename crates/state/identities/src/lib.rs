@@ -14,4 +14,5 @@ pub use identity::{
     DeviceKey, Identity, InvalidIdentity, KEY_BYTES, PROPERTIES_MAX, PROPERTY_NAME_BYTES_MAX, PROPERTY_VALUE_BYTES_MAX,
     Properties, validate_properties,
 };
+pub use rollcall_search::SearchText;
 pub use state::{AppliedChanges, IdentityPage, IdentityPageQuery, IdentityState};

@@ -1,13 +1,15 @@
 //! The identities of one partition: applies changes and serves queries.
 
 use crate::{Identity, IdentityChange, IdentityCommand, IdentityOutcome, IdentityUpdate, PROPERTIES_MAX, Precondition};
-use rollcall_search::SortedMap;
+use rollcall_search::{SearchText, SortedMap};
 use rollcall_types::ClientId;
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
 /// A page ends when it reaches this size. Its last identity may exceed the limit.
 const PAGE_BYTES_MAX: usize = 512 << 10;
+/// One step of a search compares this many client ids, so that it delays no log entry for long.
+const SEARCH_STEP_IDS_MAX: usize = 20_000;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct IdentityState {
@@ -171,14 +173,36 @@ impl IdentityState {
 
     #[must_use]
     pub fn page(&self, query: &IdentityPageQuery) -> IdentityPage {
+        self.page_of(self.selected_by(query), query)
+    }
+
+    /// Returns the identities of one step whose client id contains the text. Unless the page is full, the search
+    /// continues after the returned client id.
+    #[must_use]
+    pub fn search(&self, query: &IdentityPageQuery, text: &SearchText) -> (IdentityPage, Option<ClientId>) {
+        let step = || self.selected_by(query).take(SEARCH_STEP_IDS_MAX);
+        let page = self.page_of(step().filter(|(client_id, _)| text.occurs_in(client_id.as_str())), query);
+        let last = step().nth(SEARCH_STEP_IDS_MAX - 1).filter(|_| !page.has_more);
+
+        (page, last.map(|(client_id, _)| client_id.clone()))
+    }
+
+    fn selected_by<'a>(&'a self, query: &'a IdentityPageQuery) -> impl Iterator<Item = (&'a ClientId, &'a Identity)> {
         let prefix = query.prefix.as_str();
         let after = query.after.as_str();
         let start = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
-        let following = self.by_client.iter_from::<str>(start);
-        let mut matching = following
-            .take_while(|(client_id, _)| client_id.as_str().starts_with(prefix))
-            .skip(usize::try_from(query.skip).unwrap_or(usize::MAX));
 
+        let following = self.by_client.iter_from::<str>(start);
+        following
+            .take_while(move |(client_id, _)| client_id.as_str().starts_with(prefix))
+            .skip(usize::try_from(query.skip).unwrap_or(usize::MAX))
+    }
+
+    fn page_of<'a>(
+        &self,
+        mut matching: impl Iterator<Item = (&'a ClientId, &'a Identity)>,
+        query: &IdentityPageQuery,
+    ) -> IdentityPage {
         let mut identities = Vec::new();
         let mut bytes = 0;
         while identities.len() < query.limit as usize

@@ -2,13 +2,13 @@
 
 use crate::{
     PageLimits, RetainedCursor, RetainedOrigin, RetainedState,
-    matching::{KeyMatch, match_key},
+    matching::{KeyMatch, match_key, match_levels},
     topic_key::{SEPARATOR, key_of},
 };
 use rollcall_types::{ClusterTime, Message};
 use serde::{Deserialize, Serialize};
 
-/// The topics that match the filter and start with the prefix.
+/// The topics that match the filter and start with the prefix. A wildcard matches `$` only if the prefix starts with it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TopicSelection<'a> {
     /// A valid filter that is not a shared subscription.
@@ -48,6 +48,7 @@ impl RetainedState {
         }
 
         let levels: Vec<&str> = selection.filter.split('/').collect();
+        let compare = if selection.prefix.starts_with('$') { match_levels } else { match_key };
         let prefix = key_of(selection.prefix);
         let mut keys = self.topics.iter_from(from.map_or("", |cursor| cursor.0.as_str()).max(&*prefix));
         let mut bytes = 0;
@@ -55,7 +56,7 @@ impl RetainedState {
         while let Some(kept) = keys.next().filter(|kept| kept.key_bytes().starts_with(prefix.as_bytes())) {
             let key = kept.key();
             let is_full = limits.messages > 0 && (listing.messages.len() >= limits.messages || bytes >= limits.bytes);
-            match match_key(&levels, key) {
+            match compare(&levels, key) {
                 KeyMatch::Done => break,
                 found if scanned >= limits.keys_scanned || (is_full && matches!(found, KeyMatch::Matches)) => {
                     listing.next = Some(RetainedCursor(key.to_string()));

@@ -111,6 +111,11 @@ pub(crate) fn match_key(filter: &[&str], key: &str) -> KeyMatch {
         return KeyMatch::SkipTo("%".to_owned()); // MQTT-4.7.2-1: `%` is the character after `$`
     }
 
+    match_levels(filter, key)
+}
+
+/// Like [`match_key`], but a wildcard also matches a first level that starts with `$`.
+pub(crate) fn match_levels(filter: &[&str], key: &str) -> KeyMatch {
     // The byte length of the key's levels that have matched so far, excluding the trailing separator.
     let mut agreed = 0;
     let mut key_levels = key.split(SEPARATOR);

@@ -101,7 +101,7 @@ function stateColumns({ path, noun, states, effect }, trust) {
 export function Certificates({ params }) {
   const authorities = useQuery("certificate-authorities");
   const lists = useQuery("revocation-lists");
-  const trust = { authorities: authorities.data?.certificate_authorities, lists: lists.data?.revocation_lists };
+  const trust = { authorities: authorities.data?.certificate_authorities };
   const pages = useList("certificates", {
     field: "certificates",
     params: { state: params.state, authority: params.authority },

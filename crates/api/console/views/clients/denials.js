@@ -1,23 +1,17 @@
 // Denied connects, publishes, subscriptions and wills.
 
-import { query } from "../../api/http.js";
-import { useQuery } from "../../api/polling.js";
+import { useList } from "../../api/paging.js";
 import { Filters } from "../../ui/form.js";
 import { NONE, number, time, words } from "../../ui/format.js";
 import { noMatch, valuesOf } from "../../ui/no_match.js";
-import { Card, clientLink, code, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
-import { html, useState } from "../../ui/preact.js";
-import { CutList, table } from "../../ui/table.js";
+import { Card, clientLink, code, Page } from "../../ui/parts.js";
+import { html } from "../../ui/preact.js";
+import { pagedTable, table } from "../../ui/table.js";
 
-const FIRST_DENIALS = 200;
-/** The node returns no more than this, and has no cursor. */
-const DENIALS_MAX = 1000;
+const NO_DENIALS = "No recent rejections.";
 
-/**
- * @param {Api.Refusal[]} refusals
- * @param {boolean} withClient
- */
-export function denialTable(refusals, withClient, empty = /** @type {Html} */ ("No recent rejections.")) {
+/** @param {boolean} withClient */
+function denialColumns(withClient) {
   /** @type {import("../../ui/table.js").Table<Api.Refusal>["columns"]} */
   const columns = [
     ["Last seen", ({ at }) => time(at), "nowrap"],
@@ -28,20 +22,19 @@ export function denialTable(refusals, withClient, empty = /** @type {Html} */ ("
     ["Address", ({ address }) => code(address), "nowrap"],
     ["Count", ({ times }) => number(times), "number"],
   ];
-  return table(refusals, {
-    label: "Rejections",
-    empty,
-    columns: columns.filter(([title]) => withClient || title !== "Client id"),
-  });
+  return columns.filter(([title]) => withClient || title !== "Client id");
 }
+
+/** @type {(refusals: Api.Refusal[], withClient: boolean) => Html} */
+export const denialTable = (refusals, withClient) =>
+  table(refusals, { label: "Rejections", empty: NO_DENIALS, columns: denialColumns(withClient) });
 
 /** @param {Route} route */
 export function Denials({ params }) {
-  const [limit, setLimit] = useState(FIRST_DENIALS);
-  const loaded = useQuery(`refusals${query({ text: params.text, limit })}`);
+  const pages = useList("refusals", { field: "refusals", cursor: "cursor", params: { text: params.text } });
   const empty = params.text
-    && noMatch("No recent rejection matches.", { text: valuesOf("refusals", "refusals", "client_id") });
-  const showMore = limit < DENIALS_MAX && (() => setLimit(DENIALS_MAX));
+    ? noMatch("No recent rejection matches.", { text: valuesOf("refusals", "refusals", "client_id") })
+    : NO_DENIALS;
 
   return html`
     <${Page} title="Rejections" intro="What the nodes rejected recently, and why. Repeats are counted in one row.">
@@ -50,16 +43,7 @@ export function Denials({ params }) {
           name: "text",
           label: "Client id, user, address or topic contains",
         }]} params=${params} />
-        ${
-          whenLoaded(loaded, ({ refusals, unanswered }) => html`
-          ${unansweredNotice(unanswered)}${denialTable(refusals, true, empty || undefined)}
-          ${
-            refusals.length === limit
-            && html`<${CutList} onContinue=${showMore}>These are the newest ${
-              number(limit)
-            }. A search also finds older ones.<//>`
-          }`)
-        }
+        ${pagedTable(pages, { label: "Rejections", empty, columns: denialColumns(true) })}
       <//>
     <//>`;
 }

@@ -3,7 +3,6 @@
 import { findNeverConnected } from "../../api/devices.js";
 import { useLoad } from "../../api/polling.js";
 import { SEARCH_MS } from "../../api/search.js";
-import { href } from "../../router.js";
 import { Card, clientLink, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
@@ -32,10 +31,7 @@ export function NeverConnected({ params }) {
     key: (id) => id,
     columns: [["Client id", clientLink], ["Status", () => stateBadge(loaded.data ? "never_connected" : "unknown")]],
   });
-  const note = isPartial && html`
-    <p class="soft">There may be more matches. Search the <a href=${
-      href("identities", "", { prefix: text })
-    }>device identities</a> by the start of the id.</p>`;
+  const note = isPartial && html`<p class="soft">There may be more matches. Enter more of the id.</p>`;
 
   return html`<${Card} title="Never connected" id="never-connected">${whenLoaded(loaded, () => [rows, note])}<//>`;
 }

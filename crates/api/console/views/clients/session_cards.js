@@ -1,19 +1,16 @@
 // The session of a client: its queue and its subscriptions.
 
 import { query, request, segment } from "../../api/http.js";
+import { useList } from "../../api/paging.js";
 import { can } from "../../api/permissions.js";
-import { useQueryIf } from "../../api/polling.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { QOS_FIELD } from "../../ui/fields.js";
 import { bytes, duration, NONE, number } from "../../ui/format.js";
 import { payloadPreview, ViewMessageButton } from "../../ui/message.js";
-import { badge, Button, Card, code, facts, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, code, facts } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
-import { CutList, table } from "../../ui/table.js";
+import { CutList, pagedTable, table } from "../../ui/table.js";
 import { DeleteSessionButton, expiry } from "./sessions.js";
-
-/** The node returns no more than this, and has no cursor. */
-const QUEUED_MESSAGES_MAX = 100;
 
 /** @param {Api.ClientDetails} details */
 export function sessionCard({ client_id, session, queue }) {
@@ -36,31 +33,35 @@ export function sessionCard({ client_id, session, queue }) {
     <//>`;
 }
 
+/** @type {import("../../ui/table.js").Table<Api.QueuedMessage>} */
+const QUEUE_TABLE = {
+  label: "Queued messages",
+  empty: "The queue is empty.",
+  columns: [
+    ["Topic", (message) => code(message.topic)],
+    ["Payload", (message) => payloadPreview(message)],
+    ["Actions", (message) => html`<${ViewMessageButton} message=${message} />`, "actions"],
+  ],
+};
+
+/** @param {{ id: string }} props */
+function WholeQueue({ id }) {
+  const pages = useList(`sessions/${segment(id)}/messages`, { field: "messages", cursor: "cursor" });
+  return pagedTable(pages, { ...QUEUE_TABLE, noun: "message" });
+}
+
 /** @param {{ id: string, first: Api.Queue }} props */
-function Queue({ id, first }) {
-  const [showsMore, setShowsMore] = useState(false);
-  const more = useQueryIf(showsMore, `sessions/${segment(id)}/messages${query({ limit: QUEUED_MESSAGES_MAX })}`);
+function Queue({ id, first: { messages, total } }) {
+  const [showsAll, setShowsAll] = useState(false);
+  if (showsAll) return html`<${WholeQueue} id=${id} />`;
 
-  const content = (/** @type {Api.Queue} */ { messages, total }) => {
-    const rows = table(messages, {
-      label: "Queued messages",
-      empty: "The queue is empty.",
-      columns: [
-        ["Topic", (message) => code(message.topic)],
-        ["Payload", (message) => payloadPreview(message)],
-        ["Actions", (message) => html`<${ViewMessageButton} message=${message} />`, "actions"],
-      ],
-    });
-    const showMore = !showsMore && can("viewer") && (() => setShowsMore(true));
-
-    return html`
-      <div class="scroll">${rows}</div>
-      ${
-        total > messages.length
-        && html`<${CutList} onContinue=${showMore}>The oldest ${messages.length} of ${number(total)} messages.<//>`
-      }`;
-  };
-  return showsMore ? whenLoaded(more, content) : content(first);
+  const showAll = can("viewer") && (() => setShowsAll(true));
+  return html`
+    <div class="scroll">${table(messages, QUEUE_TABLE)}</div>
+    ${
+      total > messages.length
+      && html`<${CutList} onContinue=${showAll}>The oldest ${messages.length} of ${number(total)} messages.<//>`
+    }`;
 }
 
 const subscriptionsPath = (/** @type {string} */ id) => /** @type {const} */ (`clients/${segment(id)}/subscriptions`);

@@ -31,11 +31,15 @@ export function MessageTrace({ name: id, params }) {
           label: "Why did this client id not receive it?",
         }]} params=${params} button="Explain" />
         ${
-          whenLoaded(loaded, ({ recipients, unanswered, incomplete }) => html`
+          whenLoaded(loaded, ({ recipients, unanswered, incomplete, omits_waiting_sessions }) => html`
           ${unansweredNotice(unanswered)}
           ${
             incomplete.length > 0
             && html`<${Notice} tone="warn">Steps may be missing from ${incomplete.join(", ")}.<//>`
+          }
+          ${
+            omits_waiting_sessions
+            && html`<p class="soft">A session in which the message still waits is not listed. Enter its client id.</p>`
           }
           ${
             table(recipients.slice(0, RECIPIENTS_SHOWN_MAX), {

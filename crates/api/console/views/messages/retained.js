@@ -4,6 +4,7 @@ import { query, request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
 import { useQuery } from "../../api/polling.js";
 import { SEARCH_MS } from "../../api/search.js";
+import { href } from "../../router.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
 import { plural, time } from "../../ui/format.js";
@@ -56,13 +57,20 @@ function ClearProgress({ progress, controller }) {
 
 /**
  * In MQTT, a filter that starts with a wildcard matches no topic that starts with `$`.
- * @type {(prefix?: string) => string}
+ * @param {{ filter: string }} props
  */
-const defaultFilter = (prefix) => (prefix?.startsWith("$") ? `${prefix.split("/")[0]}/#` : "#");
+function DollarTopics({ filter }) {
+  const selection = { filter, prefix: "$" };
+  const counted = useQuery(`retained${query({ ...selection, limit: 1, count: true })}`, SEARCH_MS).data;
+  if (!counted?.retained.length) return null;
+
+  const amount = typeof counted.total === "number" ? plural(counted.total, "more topic") : "more topics";
+  return html`<p><a href=${href("retained", "", selection)}>Show ${amount} under ${code("$")}</a></p>`;
+}
 
 /** @param {Route} route */
 export function Retained({ params }) {
-  const selection = { filter: params.filter || defaultFilter(params.prefix), prefix: params.prefix };
+  const selection = { filter: params.filter || "#", prefix: params.prefix };
   const pages = useList("retained", { field: "retained", cursor: "cursor", params: selection, intervalMs: SEARCH_MS });
   // A separate request, so that counting neither delays the list nor repeats for each page.
   const total = useQuery(`retained${query({ ...selection, limit: 1, count: true })}`, SEARCH_MS).data?.total;
@@ -78,14 +86,7 @@ export function Retained({ params }) {
         typeof total === "number" ? plural(total, "message") : "Messages"
       } actions=${clear}>
         <${Filters} fields=${filters} params=${params} button="Search" />
-        ${
-          /^[#+]/.test(selection.filter)
-          && html`<p class="soft">Topics that start with ${
-            code("$")
-          } are not listed or counted. To see them, enter their first level under “Topic starts with”, such as ${
-            code("$aws")
-          }.</p>`
-        }
+        ${/^[#+]/.test(selection.filter) && !selection.prefix && html`<${DollarTopics} filter=${selection.filter} />`}
         ${
           pagedTable(pages, {
             label: "Retained messages",

@@ -1,21 +1,17 @@
 // Who subscribes to what, and which subscribers are slow.
 
-import { query } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
-import { useQuery } from "../../api/polling.js";
 import { SEARCH_MS, sortingOf } from "../../api/search.js";
 import { Filters } from "../../ui/form.js";
-import { duration, number, plural } from "../../ui/format.js";
+import { duration, number } from "../../ui/format.js";
 import { noMatch } from "../../ui/no_match.js";
-import { badge, Card, clientLink, code, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
+import { badge, Card, clientLink, code, Page } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
-import { pagedTable, table } from "../../ui/table.js";
+import { pagedTable } from "../../ui/table.js";
 import { topicFilters } from "./subscriptions.js";
 
 /** Shorter delays are shown in milliseconds. */
 const PRECISE_MS_MAX = 10_000;
-/** The node returns no more than this, and has no cursor. */
-const SLOW_SUBSCRIBERS_MAX = 1000;
 
 /** @type {Field[]} */
 const FILTERS = [
@@ -58,9 +54,8 @@ export function Subscriptions({ params }) {
 
 /** @param {Route} route */
 export function SlowSubscribers({ params }) {
-  const loaded = useQuery(
-    `slow-subscribers${query({ min_delay_ms: params.min_delay_ms, limit: SLOW_SUBSCRIBERS_MAX })}`,
-  );
+  const filter = { min_delay_ms: params.min_delay_ms };
+  const pages = useList("slow-subscribers", { field: "subscribers", cursor: "cursor", params: filter });
   return html`
     <${Page} title="Slow subscribers" intro="The delay is the longest time that a connected client has needed to consume its backlog, now or in the last minute.">
       <${Card}>
@@ -72,33 +67,24 @@ export function SlowSubscribers({ params }) {
           placeholder: "500",
         }]} params=${params} />
         ${
-          whenLoaded(loaded, ({ subscribers, total, unanswered }) => html`
-          ${unansweredNotice(unanswered)}
-          ${
-            total > 0
-            && html`<b class="total">${total > subscribers.length && `The slowest ${subscribers.length} of `}${
-              plural(total, "slow subscriber")
-            }</b>`
-          }
-          ${
-            table(subscribers, {
-              label: "Slow subscribers",
-              empty: "No slow subscribers.",
-              key: (one) => `${one.node}/${one.client_id}`,
-              columns: [
-                ["Client id", (one) => clientLink(one.client_id)],
-                ["Node", (one) => one.node],
-                [
-                  "Delay",
-                  ({ delay_ms }) => (delay_ms < PRECISE_MS_MAX ? `${number(delay_ms)} ms` : duration(delay_ms)),
-                  "number",
-                ],
-                ["Queued", (one) => number(one.queued_messages), "number"],
-                ["In flight", (one) => number(one.in_flight), "number"],
-                ["Dropped", (one) => number(one.dropped_messages), "number"],
+          pagedTable(pages, {
+            noun: "slow subscriber",
+            label: "Slow subscribers",
+            empty: "No slow subscribers.",
+            key: (one) => `${one.node}/${one.client_id}`,
+            columns: [
+              ["Client id", (one) => clientLink(one.client_id)],
+              ["Node", (one) => one.node],
+              [
+                "Delay",
+                ({ delay_ms }) => (delay_ms < PRECISE_MS_MAX ? `${number(delay_ms)} ms` : duration(delay_ms)),
+                "number",
               ],
-            })
-          }`)
+              ["Queued", (one) => number(one.queued_messages), "number"],
+              ["In flight", (one) => number(one.in_flight), "number"],
+              ["Dropped", (one) => number(one.dropped_messages), "number"],
+            ],
+          })
         }
       <//>
     <//>`;

@@ -13,7 +13,8 @@ use rollcall_contracts::certificate_id;
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_text_files::encode_pem;
 use rollcall_tls::{
-    ListReach, check_authority, is_authority_listed, is_signed_by, issuer_id, parse_uploaded_certificate,
+    ListReach, ListedCertificates, check_authority, is_authority_listed, is_signed_by, issuer_id,
+    parse_uploaded_certificate,
 };
 
 const BODY_ERROR: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"verification_certificate\":\"…\",\"state\":\"ACTIVE|INACTIVE\"}; only certificate is required; state defaults to ACTIVE";
@@ -31,11 +32,12 @@ const SIGNS_LIST: Problem = Problem::new(
     "without this CA, its revocation list would miss devices; deactivate the CA instead, or remove the list first",
 );
 
-fn view(id: &str, authority: &Authority) -> api::CertificateAuthority {
+fn view(id: &str, authority: &Authority, listed: &ListedCertificates<'_>) -> api::CertificateAuthority {
     api::CertificateAuthority {
         id: id.to_owned(),
         common_name: authority.common_name.clone(),
         state: if authority.active { api::AuthorityState::Active.into() } else { api::AuthorityState::Inactive.into() },
+        revoked_by_list: listed.contains_authority(id),
         not_before: authority.not_before_s,
         not_after: authority.not_after_s,
         registered_at: authority.registered_at.unix_ms(),
@@ -51,8 +53,11 @@ fn view(id: &str, authority: &Authority) -> api::CertificateAuthority {
     responses((status = 200, description = "success", body = api::Authorities)),
 )]
 pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let certificate_authorities = call
-        .read_state(|state| state.access().authorities().iter().map(|(id, authority)| view(id, authority)).collect())?;
+    let certificate_authorities = call.read_state(|state| {
+        let listed = ListedCertificates::new(state);
+        state.access().authorities().iter().map(|(id, authority)| view(id, authority, &listed)).collect()
+    })?;
+
     Ok(json(StatusCode::OK, &api::Authorities { certificate_authorities }))
 }
 
@@ -73,9 +78,13 @@ fn object_response(
     status: StatusCode,
     id: &str,
 ) -> Result<Response<Bytes>, Problem> {
-    let found = call.read_state(|state| state.access().authorities().get(id).cloned())?;
-    let authority = found.ok_or(Problem::NO_SUCH_AUTHORITY)?;
-    Ok(condition::json_with_etag(request, status, authority.tag(), &view(id, &authority)))
+    let found = call.read_state(|state| {
+        let authority = state.access().authorities().get(id)?;
+        Some((authority.tag(), view(id, authority, &ListedCertificates::new(state))))
+    })?;
+
+    let (tag, authority) = found.ok_or(Problem::NO_SUCH_AUTHORITY)?;
+    Ok(condition::json_with_etag(request, status, tag, &authority))
 }
 
 /// Registers a certificate authority.

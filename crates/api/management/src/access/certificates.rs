@@ -18,7 +18,7 @@ const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
 const BODY_ERROR: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"client_id\":\"…\",\"state\":\"ACTIVE|INACTIVE|PENDING_ACTIVATION\"}; only certificate is required; state defaults to ACTIVE";
 const STATE_BODY_ERROR: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE|REVOKED\"}";
 
-fn view(id: &str, certificate: &DeviceCertificate) -> api::Certificate {
+fn view(id: &str, certificate: &DeviceCertificate, listed: &ListedCertificates<'_>) -> api::Certificate {
     api::Certificate {
         id: id.to_owned(),
         serial: certificate.serial.clone(),
@@ -26,6 +26,7 @@ fn view(id: &str, certificate: &DeviceCertificate) -> api::Certificate {
         authority: certificate.authority.clone(),
         client_id: certificate.client_id.clone(),
         state: certificate.state.into(),
+        revoked_by_list: listed.contains(certificate),
         source: if certificate.just_in_time { "JITP" } else { "API" }.to_owned(),
         not_before: certificate.not_before_s,
         not_after: certificate.not_after_s,
@@ -56,8 +57,9 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
                 && wanted.is_none_or(|state| certificate.state.name() == state)
         });
 
+        let listed = ListedCertificates::new(state);
         let certificates: Vec<api::Certificate> =
-            following.by_ref().take(limit).map(|(id, one)| view(id, one)).collect();
+            following.by_ref().take(limit).map(|(id, one)| view(id, one, &listed)).collect();
         let next = following.next().and_then(|_| certificates.last()).map(|last| last.id.clone());
         api::Certificates { certificates, next }
     })?;
@@ -82,9 +84,13 @@ fn object_response(
     status: StatusCode,
     id: &str,
 ) -> Result<Response<Bytes>, Problem> {
-    let found = call.read_state(|state| state.access().certificates().get(id).cloned())?;
-    let certificate = found.ok_or(Problem::NO_SUCH_CERTIFICATE)?;
-    Ok(condition::json_with_etag(request, status, certificate.tag(), &view(id, &certificate)))
+    let found = call.read_state(|state| {
+        let certificate = state.access().certificates().get(id)?;
+        Some((certificate.tag(), view(id, certificate, &ListedCertificates::new(state))))
+    })?;
+
+    let (tag, certificate) = found.ok_or(Problem::NO_SUCH_CERTIFICATE)?;
+    Ok(condition::json_with_etag(request, status, tag, &certificate))
 }
 
 /// Registers a device certificate.

@@ -67,7 +67,7 @@ pub(crate) async fn gather(call: &Call<'_>, id: ClientId) -> Result<ClientDetail
             part("session", deps.clients.persistent_session(&id).map(session_part)),
             part("subscriptions", deps.clients.subscription_states(&id).map(session_part)),
             part("will", deps.queries.will(id.clone())),
-            part("queue", deps.diagnostics.queued_messages(&id, queue::LIMIT_DEFAULT).map(session_part)),
+            part("queue", deps.diagnostics.queued_messages(&id, 0, queue::LIMIT_DEFAULT).map(session_part)),
             part("refusals", deps.refusals.refusals(&denials).never_error()),
             part("connections", deps.diagnostics.client_activity(&id).never_error()),
             part("identity", deps.identities.get(&id)),

@@ -23,7 +23,7 @@ use rollcall_cluster::{AuditAction, Condition};
 use rollcall_contracts::IdentitiesUnavailable;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use rollcall_identities::{
-    Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, KeyUpdate, Precondition,
+    Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, KeyUpdate, Precondition, SearchText,
 };
 use rollcall_types::{ClientId, PartitionId, formats};
 
@@ -31,8 +31,8 @@ use rollcall_types::{ClientId, PartitionId, formats};
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
 /// The maximum number of partitions that one request reads concurrently.
 const PARTITION_CONCURRENCY: usize = 32;
-const PARAMETERS: &[&str] = &["prefix", "after", "limit"];
-const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are prefix, after and limit";
+const PARAMETERS: &[&str] = &["prefix", "text", "after", "limit"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are prefix, text, after and limit";
 const BODY_ERROR: &str = "the body must be {\"enabled\":true,\"username\":\"…\",\"keyless\":false,\"primary_key\":\"…\",\"secondary_key\":\"…\",\"regenerate\":[\"primary_key|secondary_key\"],\"properties\":[{\"name\":\"…\",\"value\":\"…\"}],\"merge_properties\":false}; all fields are optional";
 
 const INVALID: Problem = Problem::invalid("invalid_identity", "the device identity is invalid");
@@ -46,9 +46,15 @@ const FULL: Problem = Problem::new(
 
 /// Runs the query on every partition, and returns the pages in the order of the partitions.
 pub(super) async fn query_all(call: &Call<'_>, query: &IdentityPageQuery) -> Result<Vec<IdentityPage>, Problem> {
+    read_all(call, |partition| call.deps.identities.page(partition, query.clone())).await
+}
+
+async fn read_all<F: Future<Output = Result<IdentityPage, IdentitiesUnavailable>>>(
+    call: &Call<'_>,
+    read: impl Fn(PartitionId) -> F,
+) -> Result<Vec<IdentityPage>, Problem> {
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
-    let store = &call.deps.identities;
-    let pages = stream::iter(0..store.partitions()).map(|partition| store.page(PartitionId(partition), query.clone()));
+    let pages = stream::iter(0..call.deps.identities.partitions()).map(PartitionId).map(read);
     Ok(call.in_runtime(pages.buffered(PARTITION_CONCURRENCY).try_collect()).await?)
 }
 
@@ -56,7 +62,7 @@ pub(super) async fn query_all(call: &Call<'_>, query: &IdentityPageQuery) -> Res
 #[utoipa::path(
     get,
     path = "/api/v1/device-identities",
-    params(("prefix" = Option<String>, Query, description = "only client ids that start with this text"), ("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    params(("prefix" = Option<String>, Query, description = "only client ids that start with this text"), ("text" = Option<String>, Query, description = "only client ids that contain this text, in any letter case"), ("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
     responses((status = 200, description = "success", body = api::DeviceIdentities)),
 )]
 pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
@@ -67,7 +73,12 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     // Client ids are spread evenly, so twice the average share almost always fills the page.
     let share = (2 * limit / u32::from(call.deps.identities.partitions().max(1)) + 16).min(limit);
     let [prefix, after] = ["prefix", "after"].map(|name| parameters.get(name).unwrap_or_default().to_owned());
-    let pages = query_all(call, &IdentityPageQuery { prefix, after, skip: 0, limit: share }).await?;
+    let query = IdentityPageQuery { prefix, after, skip: 0, limit: share };
+    let pages = match parameters.get("text").map(SearchText::new) {
+        Some(text) => read_all(call, |partition| call.deps.identities.search(partition, query.clone(), &text)).await?,
+        None => query_all(call, &query).await?,
+    };
+
     let total = pages.iter().map(|page| page.total).sum();
     let (merged, has_more) = merge(pages, limit as usize);
     let next = merged.last().filter(|_| has_more).map(|(client_id, _)| client_id.as_str().to_owned());

@@ -14,6 +14,7 @@ use rollcall_http_gateway::{
     request::{client_id_path::parse_client_id, parameters::Parameters},
     response::json,
 };
+use rollcall_types::QoS;
 use std::{collections::BTreeMap, pin::pin};
 
 /// Shows what happened to a message for each recipient, or for one client.
@@ -49,6 +50,7 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
             .for_each(|step| by_client.entry(step.client_id.clone()).or_default().push((name.clone(), step)));
     }
 
+    let omits_waiting_sessions = only.is_none() && (record.message.qos > QoS::AtMostOnce || call.worker.queue_qos_0);
     let mut recipients: Vec<_> = by_client.into_iter().map(recipient).collect();
     if let Some(client_id) = only.filter(|_| recipients.is_empty()) {
         let future = pin!(explain(&*call.deps.clients, &record, &client_id, call.worker.queue_qos_0));
@@ -71,6 +73,7 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
             recipients,
             unanswered: silent.into_values().collect(),
             incomplete,
+            omits_waiting_sessions,
         },
     ))
 }

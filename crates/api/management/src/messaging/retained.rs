@@ -44,7 +44,7 @@ const FILTER_ERROR: &str = "filter must be a valid topic filter, and not a share
 #[utoipa::path(
     get,
     path = "/api/v1/retained",
-    params(("filter" = Option<String>, Query, description = "a topic filter; the default is #"), ("prefix" = Option<String>, Query, description = "only topics that start with this prefix"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000), ("cursor" = Option<String>, Query, description = "the `cursor` value from the previous page"), ("count" = Option<bool>, Query, description = "also return `total`")),
+    params(("filter" = Option<String>, Query, description = "a topic filter; the default is #"), ("prefix" = Option<String>, Query, description = "only topics that start with this prefix; if that starts with $, a wildcard matches it"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000), ("cursor" = Option<String>, Query, description = "the `cursor` value from the previous page"), ("count" = Option<bool>, Query, description = "also return `total`")),
     responses((status = 200, description = "success", body = RetainedMessages)),
 )]
 pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
@@ -74,7 +74,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
 #[utoipa::path(
     delete,
     path = "/api/v1/retained",
-    params(("filter" = String, Query, description = "a topic filter", min_length = 1), ("prefix" = Option<String>, Query, description = "only topics that start with this prefix"), ("cursor" = Option<String>, Query, description = "the `cursor` value from the previous response")),
+    params(("filter" = String, Query, description = "a topic filter", min_length = 1), ("prefix" = Option<String>, Query, description = "only topics that start with this prefix; if that starts with $, a wildcard matches it"), ("cursor" = Option<String>, Query, description = "the `cursor` value from the previous response")),
     responses((status = 200, description = "success", body = api::RetainedCleared)),
 )]
 pub(crate) async fn clear(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {

@@ -4,7 +4,7 @@ use super::{
     parameters::{choice, cursor, limit, text, window},
     run,
 };
-use crate::{call::Call, node_names::NodeNames};
+use crate::{call::Call, counted_page::CountedPage, node_names::NodeNames};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model::{FoundSubscription, FoundSubscriptions, SlowSubscriber, SlowSubscribers};
@@ -23,8 +23,8 @@ const SORTS: &[(&str, SubscriptionSort)] =
     &[("filter", SubscriptionSort::Filter), ("client_id", SubscriptionSort::ClientId)];
 const TOPIC_ERROR: &str = "topic must be a topic name without wildcards; use filter to search for a topic filter";
 
-const SLOW_PARAMETERS: &[&str] = &["min_delay_ms", "limit"];
-const SLOW_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are min_delay_ms and limit";
+const SLOW_PARAMETERS: &[&str] = &["min_delay_ms", "limit", "cursor"];
+const SLOW_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are min_delay_ms, limit and cursor";
 const MIN_DELAY_MS_DEFAULT: u64 = 500;
 
 /// Searches, sorts and counts the subscriptions of all clients, connected or not.
@@ -84,6 +84,7 @@ pub(crate) async fn find(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     params(
         ("min_delay_ms" = Option<u64>, Query, minimum = 1, description = "the shortest delay that counts as slow; 500 by default"),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000),
+        ("cursor" = Option<String>, Query, description = "the `cursor` value from the previous page"),
     ),
     responses((status = 200, description = "success", body = SlowSubscribers)),
 )]
@@ -91,13 +92,14 @@ pub(crate) async fn slow(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let given = Parameters::parse_known(call.query.as_deref(), SLOW_PARAMETERS, SLOW_PARAMETER_ERROR)?;
     let delay_ms = given.number("min_delay_ms", 1..=u64::MAX, "min_delay_ms must be a positive integer")?;
     let delay_ms = delay_ms.unwrap_or(MIN_DELAY_MS_DEFAULT);
-    let limit = limit(&given)?;
+    let wanted = CountedPage::new(&given, limit(&given)?)?;
     let diagnostics = call.deps.diagnostics.clone();
     let NodeSearchResult { page, unresponsive_nodes } =
-        run(call, async move { diagnostics.delayed_subscribers(delay_ms, limit).await }).await?;
+        run(call, async move { diagnostics.delayed_subscribers(delay_ms, wanted.rows_to_read()).await }).await?;
 
     let names = NodeNames::new(call);
-    let rows = page.rows.iter().map(|found| SlowSubscriber {
+    let (rows, cursor) = wanted.cut(page.rows);
+    let rows = rows.map(|found| SlowSubscriber {
         client_id: found.client_id.as_str().to_owned(),
         node: names.node_name(found.node),
         delay_ms: found.delay_ms,
@@ -107,5 +109,5 @@ pub(crate) async fn slow(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     });
 
     let unanswered = unresponsive_nodes.into_iter().map(|node| names.node_name(Some(node))).collect();
-    Ok(json(StatusCode::OK, &SlowSubscribers { subscribers: rows.collect(), total: page.total, unanswered }))
+    Ok(json(StatusCode::OK, &SlowSubscribers { subscribers: rows.collect(), total: page.total, cursor, unanswered }))
 }

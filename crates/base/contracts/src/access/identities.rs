@@ -2,7 +2,7 @@
 
 use crate::ClientIdUsage;
 use async_trait::async_trait;
-use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
+use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, SearchText};
 use rollcall_types::{ClientId, Epoch, PartitionId};
 
 /// What every device token starts with.
@@ -42,6 +42,14 @@ pub trait DeviceIdentities: Send + Sync + 'static {
         &self,
         partition: PartitionId,
         query: IdentityPageQuery,
+    ) -> Result<IdentityPage, IdentitiesUnavailable>;
+
+    /// Like [`Self::page`], for the client ids that contain the text.
+    async fn search(
+        &self,
+        partition: PartitionId,
+        query: IdentityPageQuery,
+        text: &SearchText,
     ) -> Result<IdentityPage, IdentitiesUnavailable>;
 
     /// Returns the outcomes that the changes would have now.

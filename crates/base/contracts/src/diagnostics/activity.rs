@@ -82,4 +82,6 @@ pub struct QueuedMessages {
     /// Oldest first, including those in flight.
     pub messages: Vec<Arc<Message>>,
     pub total: u32,
+    /// The number of the message at which the rest begins.
+    pub next: Option<u64>,
 }

@@ -25,7 +25,12 @@ pub trait Diagnostics: Send + Sync + 'static {
     async fn client_activity(&self, client_id: &ClientId) -> ClientActivity;
 
     /// Returns up to `limit` of the oldest messages that the client's persistent session holds.
-    async fn queued_messages(&self, client_id: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError>;
+    async fn queued_messages(
+        &self,
+        client_id: &ClientId,
+        from: u64,
+        limit: usize,
+    ) -> Result<QueuedMessages, ControlError>;
 
     /// Searches the persistent sessions.
     async fn search_sessions(

@@ -35,7 +35,12 @@ impl Inboxes {
     }
 
     /// Reads the start of the client's inbox without changing it.
-    pub async fn oldest_messages(&self, client_id: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError> {
+    pub async fn oldest_messages(
+        &self,
+        client_id: &ClientId,
+        from: u64,
+        limit: usize,
+    ) -> Result<QueuedMessages, ControlError> {
         let log = self.log().ok_or(ControlError::NoSession)?;
         let group = log.group_of(client_id);
         let Ok((index, InboxQueryResponse::Sessions(sessions))) =
@@ -47,7 +52,7 @@ impl Inboxes {
         let total = sessions.first().ok_or(ControlError::NoSession)?.messages;
         let request = InboxReadRequest {
             reader: Reader::Client(client_id.clone()),
-            from: 0,
+            from,
             max_messages: u32::try_from(limit).unwrap_or(u32::MAX),
             max_bytes: SHOWN_BYTES_MAX,
         };
@@ -59,7 +64,7 @@ impl Inboxes {
             Some(Arc::new(Message { qos: item.qos, retain: item.retain, ..message }))
         });
 
-        Ok(QueuedMessages { messages: messages.collect(), total })
+        Ok(QueuedMessages { messages: messages.collect(), total, next: page.has_more.then_some(page.next) })
     }
 
     pub async fn list_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError> {

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rollcall_contracts::{ClientIdUsage, DeviceIdentities, IdentitiesUnavailable};
-use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
+use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, SearchText};
 use rollcall_inbox::Fill;
 use rollcall_proto::Kind;
 use rollcall_types::{ClientId, Epoch, GroupId, PartitionId};
@@ -205,6 +205,28 @@ impl DeviceIdentities for IdentityClient {
         match self.reader.read(partition, &IdentityQuery::Page(query)).await {
             Some(IdentityReply::Page(page)) => Ok(page),
             _ => Err(IdentitiesUnavailable),
+        }
+    }
+
+    async fn search(
+        &self,
+        partition: PartitionId,
+        mut query: IdentityPageQuery,
+        text: &SearchText,
+    ) -> Result<IdentityPage, IdentitiesUnavailable> {
+        let mut identities = Vec::new();
+        loop {
+            let step = IdentityQuery::Search(query.clone(), text.clone());
+            let Some(IdentityReply::Search(page, last)) = self.reader.read(partition, &step).await else {
+                return Err(IdentitiesUnavailable);
+            };
+
+            query.limit -= u32::try_from(page.identities.len()).unwrap_or(u32::MAX).min(query.limit);
+            identities.extend(page.identities);
+
+            let Some(last) = last else { return Ok(IdentityPage { identities, ..page }) };
+            query.after = last.as_str().to_owned();
+            tokio::task::yield_now().await;
         }
     }
 

@@ -2,7 +2,7 @@
 
 use crate::{config::RETRY_DELAY, groups::Groups, payload, reads::reader::Reader};
 use bytes::Bytes;
-use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
+use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, SearchText};
 use rollcall_proto::Kind;
 use rollcall_types::{ClientId, Epoch, GroupId, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,7 @@ pub(super) enum IdentityQuery {
     Page(IdentityPageQuery),
     Usage(ClientId),
     Preview(Vec<(ClientId, IdentityChange)>),
+    Search(IdentityPageQuery, SearchText),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -28,6 +29,8 @@ pub(super) enum IdentityReply {
     /// The identity, and the user that holds the client id.
     Usage(Option<Identity>, Option<String>),
     Preview(Vec<IdentityOutcome>),
+    /// The matches of one step, and the client id after which the next one begins.
+    Search(IdentityPage, Option<ClientId>),
 }
 
 pub(super) struct IdentityReader {
@@ -66,6 +69,10 @@ impl IdentityReader {
         (applied.index() >= point).then(|| match query {
             IdentityQuery::One(client_id) => IdentityReply::One(applied.state.identities.get(client_id).cloned()),
             IdentityQuery::Page(query) => IdentityReply::Page(applied.state.identities.page(query)),
+            IdentityQuery::Search(query, text) => {
+                let (page, last) = applied.state.identities.search(query, text);
+                IdentityReply::Search(page, last)
+            }
             IdentityQuery::Preview(changes) => {
                 IdentityReply::Preview(applied.state.identities.preview(changes.clone()))
             }

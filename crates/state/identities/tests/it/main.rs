@@ -70,6 +70,23 @@ fn a_full_partition_rejects_growth_but_still_disables_and_restores() {
 }
 
 #[test]
+fn a_search_continues_after_a_step_without_a_match() {
+    let state = &mut IdentityState::default();
+    for number in 0..20_001 {
+        apply(state, &format!("Car-{number:05}"), put(update(1)), u64::MAX);
+    }
+
+    let search = |after: &str| {
+        let query = IdentityPageQuery { after: after.into(), limit: 9, ..IdentityPageQuery::default() };
+        let (page, last) = state.search(&query, &rollcall_identities::SearchText::new("R-2"));
+        (page.identities.len(), last.map(|id| id.as_str().to_owned()))
+    };
+
+    assert_eq!(search(""), (0, Some("Car-19999".into())));
+    assert_eq!(search("Car-19999"), (1, None));
+}
+
+#[test]
 fn pages_follow_the_order_of_the_client_ids() {
     let state = &mut IdentityState::default();
     for client in ["b2", "a", "b", "c", "b1"] {

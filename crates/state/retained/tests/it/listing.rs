@@ -47,6 +47,14 @@ fn merged_pages_have_each_topic_once_and_in_order() {
 }
 
 #[test]
+fn a_prefix_with_a_dollar_lets_a_wildcard_match_it() {
+    let partitions = [["$aws/1", "a"], ["$b", "!"], ["$aws/2", "%"]].map(|topics| keeping(&topics));
+
+    assert_eq!(merged(&partitions, TopicSelection { prefix: "$", ..ALL }, WIDE), ["$aws/1", "$aws/2", "$b"]);
+    assert_eq!(merged(&partitions, ALL, WIDE), ["!", "%", "a"]);
+}
+
+#[test]
 fn an_expired_message_is_not_counted() {
     let mut state = RetainedState::default();
     apply(&mut state, 0, NO_LIMITS, batch(1, 1, 1, &[expiring("a", 1), message("b", "b")]));

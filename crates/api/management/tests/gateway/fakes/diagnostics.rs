@@ -103,12 +103,13 @@ impl Diagnostics for Fake {
         ClusterTopicCounts::default()
     }
 
-    async fn queued_messages(&self, _: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError> {
+    async fn queued_messages(&self, _: &ClientId, from: u64, limit: usize) -> Result<QueuedMessages, ControlError> {
         self.let_go().await;
         (*self.0.controlled.lock().unwrap())?;
         let queue = self.0.diagnostics.queue.lock().unwrap();
-        let messages = queue.iter().take(limit).cloned().collect();
-        Ok(QueuedMessages { messages, total: u32::try_from(queue.len()).unwrap() })
+        let messages = queue.iter().skip(from as usize).take(limit).cloned().collect();
+        let next = Some(from + limit as u64).filter(|next| *next < queue.len() as u64);
+        Ok(QueuedMessages { messages, total: u32::try_from(queue.len()).unwrap(), next })
     }
 
     async fn trace_packets(

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use rollcall_contracts::{
     ActiveAlarm, AlarmRecord, AlarmState, Alarms, ClientIdUsage, ClusterAlarms, DeviceIdentities, IdentitiesUnavailable,
 };
-use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
+use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, SearchText};
 use rollcall_resources::integration::{
     BlockingRecord, ClearedDeadLetters, ClusterRuleCounts, CompiledSink, ConnectionHistory, ConnectorError,
     ConnectorSettings, DeadLetter, DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces,
@@ -124,6 +124,15 @@ impl DeviceIdentities for Unconfigured {
     }
 
     async fn page(&self, _: PartitionId, _: IdentityPageQuery) -> Result<IdentityPage, IdentitiesUnavailable> {
+        Ok(IdentityPage::default())
+    }
+
+    async fn search(
+        &self,
+        _: PartitionId,
+        _: IdentityPageQuery,
+        _: &SearchText,
+    ) -> Result<IdentityPage, IdentitiesUnavailable> {
         Ok(IdentityPage::default())
     }
 

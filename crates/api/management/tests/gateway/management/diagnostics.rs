@@ -54,9 +54,9 @@ fn denials_are_searched_and_name_their_topic_and_rule() {
     });
 
     let found = get(&mut connection, "refusals?text=a%2F&client_id=dev&limit=7");
-    assert_eq!(found, json!({"refusals": [refusal], "unanswered": ["77"]}));
+    assert_eq!(found, json!({"refusals": [refusal], "cursor": null, "unanswered": ["77"]}));
 
-    let query = RefusalQuery { text: "a/".into(), client_id: Some("dev".into()), limit: 7 };
+    let query = RefusalQuery { text: "a/".into(), client_id: Some("dev".into()), limit: 8 };
     assert!(running.world.calls().contains(&Call::Refusals(query)));
 }
 
