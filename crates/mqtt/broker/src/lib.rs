@@ -142,6 +142,7 @@ pub use rollcall_resources::integration::TraceEvent;
 pub use session_events::{SessionEvents, event_message};
 pub use session_limits::SessionLimits;
 pub use sessions::{Sessions, claim_updates::ClaimTracker};
+pub use subscribe::request::PreparedSubscribe;
 pub use subscribe::{
     SubscribeHandler, UnsubscribeRateLimited,
     announce::{PendingSubscribeResults, SubscribeProgress},

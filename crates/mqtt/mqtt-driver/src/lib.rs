@@ -14,4 +14,4 @@ mod transport;
 pub use connection::{Dependencies, Engine, finish::RELEASE_TIMEOUT};
 pub use metrics::{ConnectFailureCause, describe_metrics};
 pub use refused::{ConnectFailure, record_connect_failure};
-pub use transport::{Backlog, PacketStart, PacketTooLarge, Received, ScanMode, Scanned, Transport};
+pub use transport::{Backlog, ChangeKind, PacketStart, PacketTooLarge, Received, ScanMode, Scanned, Transport};

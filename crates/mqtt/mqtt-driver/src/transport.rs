@@ -60,6 +60,10 @@ pub trait Transport {
     /// Describes the first packet in the read buffer, which may be incomplete or invalid.
     fn peek_packet(&self) -> Option<PacketStart>;
 
+    /// Returns the kind of the next packet, if it changes subscriptions and has arrived completely. The packets of the
+    /// backlog precede those of the read buffer.
+    fn next_change(&self, backlog: Option<&Self::Backlog>) -> Option<ChangeKind>;
+
     // Reading ahead.
 
     /// Moves packets to the backlog until it finds a PUBACK, PUBREC, PUBCOMP, PINGREQ or AUTH, which do not depend on
@@ -131,6 +135,12 @@ pub trait Backlog: Default {
 
     /// Drops all present and future packets except DISCONNECT.
     fn discard(&mut self);
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ChangeKind {
+    Subscribe,
+    Unsubscribe,
 }
 
 /// The result of polling the socket.

@@ -13,7 +13,7 @@ use parking_lot::MutexGuard;
 use rollcall_broker::{Broker, Connection, LocalDelivery, OpenSocket};
 use rollcall_contracts::LeaseState;
 use rollcall_mqtt_driver::{
-    Backlog, Dependencies, Engine, PacketStart, PacketTooLarge, Received, ScanMode, Scanned, Transport,
+    Backlog, ChangeKind, Dependencies, Engine, PacketStart, PacketTooLarge, Received, ScanMode, Scanned, Transport,
 };
 use rollcall_session::{DecodeFault, Event, Outgoing, Packet};
 use rollcall_types::{BootTime, DisconnectReason, Protocol};
@@ -153,6 +153,17 @@ impl Transport for SimulatedSocket {
 
     fn peek_packet(&self) -> Option<PacketStart> {
         None
+    }
+
+    fn next_change(&self, backlog: Option<&PacketBacklog>) -> Option<ChangeKind> {
+        let wire = self.wire();
+        let waiting = backlog.and_then(|backlog| backlog.packets.front().or(backlog.disconnect.as_ref()));
+
+        match waiting.or(wire.read_buffer.front())? {
+            Packet::Subscribe(_) => Some(ChangeKind::Subscribe),
+            Packet::Unsubscribe { .. } => Some(ChangeKind::Unsubscribe),
+            _ => None,
+        }
     }
 
     fn poll_scan(&self, backlog: &mut PacketBacklog, mode: ScanMode, cx: &mut Context<'_>) -> Poll<Received<Scanned>> {

@@ -51,7 +51,7 @@ use crate::{
         ended_shares::ShareCleanup,
         filter_warnings::FilterWarnings,
         flush::{CONCURRENT_FLUSHES_MAX, Flusher},
-        request::{SubscribeRequest, merge_results, share_key_of},
+        request::{PreparedSubscribe, ResultPlan, SubscribeRequest, results_of_packets, share_key_of},
     },
     subscriptions::{
         AddSubscriptionError, AddedSubscription, GrantedSubscription, PathChange, SubscriptionLimits, Subscriptions,
@@ -164,14 +164,26 @@ impl SubscribeHandler {
         user_properties: &[(String, String)],
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
     ) -> SubscribeProgress {
+        self.subscribe_all(connection, vec![self.prepare(connection, subscription_id, user_properties, filters)])
+    }
+
+    /// The first step of [`Self::subscribe`].
+    pub fn prepare(
+        &self,
+        connection: &Connection,
+        subscription_id: Option<NonZeroU32>,
+        user_properties: &[(String, String)],
+        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+    ) -> PreparedSubscribe {
         if !self.charge_subscribe() {
-            return SubscribeProgress::Now(self.reject_over_rate(connection, filters));
+            let results = ResultPlan::Rejected(self.reject_over_rate(connection, filters));
+            return PreparedSubscribe { requests: Vec::new(), results };
         }
 
         // Modifiers are the login's rules that rewrite filters. Without any, the filters are used as they are.
         let Some(modifiers) = Modifiers::of(&connection.account, &connection.client_id, connection.source) else {
             let requests = SubscribeRequest::from_packet(subscription_id, user_properties, filters);
-            return self.subscribe_admitted(connection, user_properties, requests);
+            return PreparedSubscribe { requests, results: ResultPlan::Direct(filters.len()) };
         };
 
         // A modifier may replace one filter with several. The SUBACK still needs one result for each original filter.
@@ -184,12 +196,26 @@ impl SubscribeHandler {
         }
 
         let requests = SubscribeRequest::from_packet(subscription_id, user_properties, &rewritten);
-        match self.subscribe_admitted(connection, user_properties, requests) {
-            SubscribeProgress::Now(results) => SubscribeProgress::Now(merge_results(results, &replacement_counts)),
+        PreparedSubscribe { requests, results: ResultPlan::Rewritten(replacement_counts) }
+    }
+
+    /// Handles consecutive SUBSCRIBE packets as one, so that they share their waits and their commit.
+    pub fn subscribe_all(
+        self: &Arc<Self>,
+        connection: &Arc<Connection>,
+        packets: Vec<PreparedSubscribe>,
+    ) -> SubscribeProgress {
+        let (requests, plans): (Vec<_>, Vec<_>) = packets.into_iter().map(|one| (one.requests, one.results)).unzip();
+        let requests = Vec::from_iter(requests.into_iter().flatten());
+        if requests.is_empty() {
+            return SubscribeProgress::Now(results_of_packets(plans, Vec::new()));
+        }
+
+        match self.subscribe_admitted(connection, requests) {
+            SubscribeProgress::Now(results) => SubscribeProgress::Now(results_of_packets(plans, results)),
             SubscribeProgress::Later(results) => {
-                SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
-                    merge_results(results.await, &replacement_counts)
-                })))
+                let results = async move { results_of_packets(plans, results.await) };
+                SubscribeProgress::Later(PendingSubscribeResults(Box::pin(results)))
             }
         }
     }
@@ -225,7 +251,6 @@ impl SubscribeHandler {
     pub(super) fn subscribe_admitted(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
-        user_properties: &[(String, String)],
         mut requests: Vec<SubscribeRequest>,
     ) -> SubscribeProgress {
         // The leader uses the demand to compute this node's share of the cluster-wide subscription limit.
@@ -261,12 +286,11 @@ impl SubscribeHandler {
             && repeat_check.is_none();
         if has_nothing_to_wait_for {
             let is_repeat = false;
-            return self.add_subscriptions(connection, user_properties, &requests, is_repeat).holding(pending_routes);
+            return self.add_subscriptions(connection, &requests, is_repeat).holding(pending_routes);
         }
 
         let this = self.clone();
         let connection = connection.clone();
-        let user_properties = user_properties.to_vec();
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
             // The waits are awaited in the order 1, 4, 3, 2, 5.
             if !joining_shares.is_empty() {
@@ -296,10 +320,7 @@ impl SubscribeHandler {
             }
 
             let is_repeat = OptionFuture::from(repeat_check).await == Some(true);
-            this.add_subscriptions(&connection, &user_properties, &requests, is_repeat)
-                .holding(pending_routes)
-                .results()
-                .await
+            this.add_subscriptions(&connection, &requests, is_repeat).holding(pending_routes).results().await
         })))
     }
 
@@ -366,7 +387,6 @@ impl SubscribeHandler {
     fn add_subscriptions(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
-        user_properties: &[(String, String)],
         requests: &[SubscribeRequest],
         is_repeat: bool,
     ) -> SubscribeProgress {
@@ -376,7 +396,7 @@ impl SubscribeHandler {
         let mut path_change = PathChange::default();
         let results: Vec<_> = requests
             .iter()
-            .map(|request| self.add_subscription(connection, user_properties, request, table_limits, &mut path_change))
+            .map(|request| self.add_subscription(connection, request, table_limits, &mut path_change))
             .collect();
 
         let inbox_write = self.write_subscriptions(connection, requests, &results, path_change, is_repeat);
@@ -404,7 +424,6 @@ impl SubscribeHandler {
     fn add_subscription(
         &self,
         connection: &Arc<Connection>,
-        user_properties: &[(String, String)],
         request: &SubscribeRequest,
         table_limits: SubscriptionLimits,
         path_change: &mut PathChange,
@@ -438,7 +457,7 @@ impl SubscribeHandler {
                     SubscriptionChange::Subscribed,
                     filter,
                     GrantedSubscription { qos, subscription_id },
-                    user_properties,
+                    &request.user_properties,
                 );
 
                 SubscribeResult::Granted { qos, is_new }

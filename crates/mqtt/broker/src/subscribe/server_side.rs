@@ -30,8 +30,7 @@ impl ServerSubscriber {
         self.retained.hold_live_messages(connection);
 
         let requests = subscriptions.iter().cloned().map(SubscribeRequest::from).collect();
-        let user_properties = &[];
-        let results = self.subscriber.subscribe_admitted(connection, user_properties, requests).results().await;
+        let results = self.subscriber.subscribe_admitted(connection, requests).results().await;
 
         for (Subscription { filter, qos, subscription_id, .. }, result) in subscriptions.into_iter().zip(&results) {
             if RetainHandling::AtSubscribe.sends_retained(&filter, result) {
@@ -58,11 +57,13 @@ impl ServerSubscriber {
         // Request them only while the queue has spare capacity.
         let retain_handling =
             if self.retained.has_spare_capacity() { RetainHandling::AtSubscribe } else { RetainHandling::Never };
-        let to_request =
-            |subscription| SubscribeRequest { subscription, retain_handling, refusal: None, may_suspend: true };
+        let to_request = |subscription: Subscription| SubscribeRequest {
+            retain_handling,
+            may_suspend: true,
+            ..SubscribeRequest::from(subscription)
+        };
         let requests = subscriptions.iter().cloned().map(to_request).collect();
-        let user_properties = &[];
-        let results = self.subscriber.subscribe_admitted(connection, user_properties, requests).results().await;
+        let results = self.subscriber.subscribe_admitted(connection, requests).results().await;
 
         for (Subscription { filter, qos, subscription_id, .. }, result) in subscriptions.into_iter().zip(&results) {
             // The request starts at the beginning of the store, and is served once the subscription is no longer

@@ -16,6 +16,7 @@ mod message_traces;
 mod packet_trace;
 mod pause;
 pub(crate) mod pending_step;
+mod pipeline;
 pub(crate) mod polling;
 pub(crate) mod publish_outcomes;
 mod read_ahead;
@@ -32,6 +33,7 @@ use crate::{
         message_traces::TracedInFlight,
         packet_trace::PacketTracer,
         pending_step::{LiveMessageHold, PendingStep},
+        pipeline::Pipeline,
         polling::{is_closed_and_empty, poll_closed_and_empty},
         publish_outcomes::PendingOutcomes,
         read_ahead::ReadAhead,
@@ -70,6 +72,7 @@ pub struct Engine<T: Transport> {
     behind_since: Option<BootTime>,
     read_ahead: Option<Box<ReadAhead<T>>>,
     pub(crate) pending_step: Option<Box<PendingStep>>,
+    pipeline: Option<Box<Pipeline>>,
     /// Holds back newly published messages while a SUBSCRIBE is in progress, so that retained messages are sent first.
     live_message_hold: Option<LiveMessageHold>,
     pub(crate) pending_outcomes: PendingOutcomes,
@@ -124,6 +127,7 @@ impl<T: Transport> Engine<T> {
             behind_since: None,
             read_ahead: None,
             pending_step: None,
+            pipeline: None,
             live_message_hold: None,
             pending_outcomes: PendingOutcomes::default(),
             deferred_acks: DeferredAcks::default(),
@@ -225,7 +229,7 @@ impl<T: Transport> Engine<T> {
 
         // Keep holding back newly published messages while the subscription is announced to other nodes. Retained
         // messages must be sent first, and they are requested only when the SUBACK is sent.
-        if !matches!(self.pending_step.as_deref(), Some(PendingStep::Subscribe { .. })) {
+        if !matches!(self.pending_step.as_deref(), Some(PendingStep::Subscribe { .. } | PendingStep::Responses(_))) {
             self.live_message_hold = None;
         }
 

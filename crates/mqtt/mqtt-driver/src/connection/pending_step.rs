@@ -1,11 +1,13 @@
 //! Asynchronous operations that must finish before the client's next packet is processed, to preserve packet order.
 
+use crate::connection::pipeline::UnansweredSubscribe;
 use rollcall_broker::{Broker, Connection, PendingSubscribeResults, PreDispatchFuture, PublishProgress};
-use rollcall_session::{Packet, Receipt, RequestedSubscription, SubscribeResult, UnsubscribeResult, UserProperties};
+use rollcall_session::{Event, Packet, Receipt, SubscribeResult, UserProperties};
 use rollcall_types::Message;
 use std::{
+    collections::VecDeque,
     future::Future,
-    num::{NonZeroU16, NonZeroU32},
+    num::NonZeroU16,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -24,13 +26,8 @@ pub(crate) enum PendingStep {
     /// A request that must follow the retained messages of the client's new subscriptions. The state machine has not
     /// seen it yet.
     Retained { packet: Packet, sent: Pin<Box<dyn Future<Output = ()> + Send>> },
-    /// A SUBSCRIBE that is being announced to the other nodes.
-    Subscribe {
-        packet_id: NonZeroU16,
-        subscription_id: Option<NonZeroU32>,
-        filters: Vec<RequestedSubscription>,
-        answers: PendingSubscribeResults,
-    },
+    /// SUBSCRIBE packets that are being announced to the other nodes.
+    Subscribe { packets: Vec<UnansweredSubscribe>, answers: PendingSubscribeResults },
     /// An UNSUBSCRIBE that waits until the nodes are prepared for a change of its delivery path.
     PathChange {
         packet_id: NonZeroU16,
@@ -38,12 +35,10 @@ pub(crate) enum PendingStep {
         user: UserProperties,
         prepared: Pin<Box<dyn Future<Output = ()> + Send>>,
     },
-    /// An UNSUBSCRIBE that is being written to the inbox.
-    Unsubscribe {
-        packet_id: NonZeroU16,
-        answers: Vec<UnsubscribeResult>,
-        committed: Pin<Box<dyn Future<Output = bool> + Send>>,
-    },
+    /// UNSUBSCRIBE packets that are being written to the inbox.
+    Unsubscribe { responses: VecDeque<Event>, committed: Pin<Box<dyn Future<Output = bool> + Send>> },
+    /// The remaining results of packets that were handled together. Never empty.
+    Responses(VecDeque<Event>),
 }
 
 /// The result of an asynchronous publish, subscribe or unsubscribe operation ([`PendingStep`]).
@@ -81,6 +76,7 @@ impl PendingStep {
                 ready.as_mut().poll(cx).map(|()| StepResult::Committed(true))
             }
             PendingStep::Unsubscribe { committed, .. } => committed.as_mut().poll(cx).map(StepResult::Committed),
+            PendingStep::Responses(_) => Poll::Ready(StepResult::Committed(true)),
         }
     }
 }

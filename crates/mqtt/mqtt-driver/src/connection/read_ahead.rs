@@ -119,6 +119,10 @@ impl<T: Transport> ReadAhead<T> {
         self.backlog.unprocessed_publishes()
     }
 
+    pub(super) fn backlog(&self) -> &T::Backlog {
+        &self.backlog
+    }
+
     pub(super) fn record_progress(&mut self, now: BootTime) {
         self.deadlines.progress_at = now;
     }

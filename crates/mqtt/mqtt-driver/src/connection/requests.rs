@@ -8,9 +8,10 @@ use crate::{
     connection::{
         Engine,
         pending_step::{PendingStep, StepResult},
+        pipeline::{Pipeline, UnansweredSubscribe, subscribe_responses},
         retained_wait,
     },
-    transport::Transport,
+    transport::{ChangeKind, Transport},
 };
 use rollcall_broker::{Connection, PublishProgress, SubscribeProgress, UnsubscribeRateLimited};
 use rollcall_contracts::mutants::Mutant;
@@ -19,6 +20,7 @@ use rollcall_session::{
 };
 use rollcall_types::{Message, QueuePolicy};
 use std::{
+    collections::VecDeque,
     future::Future,
     num::{NonZeroU16, NonZeroU32},
     pin::Pin,
@@ -196,7 +198,7 @@ impl<T: Transport> Engine<T> {
             }
             ThrottledRequest::Unsubscribe(packet_id, filters, user) => {
                 let answers = self.broker.subscriber.unsubscribe_admitted(connection, &filters, &user);
-                self.complete_unsubscribe(packet_id, answers)
+                self.complete_unsubscribe(packet_id, answers, &filters, false)
             }
         }
     }
@@ -209,18 +211,20 @@ impl<T: Transport> Engine<T> {
     ) -> Option<Event> {
         // Usually no preparation is needed. It is if the UNSUBSCRIBE changes the path on which messages are delivered.
         let Some(prepared) = self.broker.subscriber.prepare_unsubscribe(self.transport.connection()?, &filters) else {
-            return self.unsubscribe(packet_id, filters, user);
+            return self.unsubscribe(packet_id, filters, user, true);
         };
         self.pending_step = Some(Box::new(PendingStep::PathChange { packet_id, filters, user, prepared }));
         None
     }
 
-    /// Executes an UNSUBSCRIBE. Over the rate limit, it is rejected (MQTT 5) or retried later (MQTT 3).
-    pub(crate) fn unsubscribe(
+    /// Executes an UNSUBSCRIBE. Over the rate limit, it is rejected (MQTT 5) or retried later (MQTT 3). Unless it
+    /// `may_share` its commit, the next packet waits for that.
+    fn unsubscribe(
         &mut self,
         packet_id: NonZeroU16,
         filters: Vec<String>,
         user: UserProperties,
+        may_share: bool,
     ) -> Option<Event> {
         let answers = match self.broker.subscriber.unsubscribe(self.transport.connection()?, &filters, &user) {
             Ok(answers) => answers,
@@ -235,7 +239,7 @@ impl<T: Transport> Engine<T> {
             Err(UnsubscribeRateLimited { .. }) => vec![UnsubscribeResult::RateLimited; filters.len()],
         };
 
-        self.complete_unsubscribe(packet_id, answers)
+        self.complete_unsubscribe(packet_id, answers, &filters, may_share)
     }
 
     /// Executes a SUBSCRIBE. Returns `None` if the result arrives later.
@@ -246,32 +250,60 @@ impl<T: Transport> Engine<T> {
         user: &[(String, String)],
         filters: Vec<(RequestedSubscription, Option<ReasonCode>)>,
     ) -> Option<Event> {
-        let subscribed =
-            self.broker.subscriber.subscribe(self.transport.connection()?, subscription_id, user, &filters);
+        let prepared = self.broker.subscriber.prepare(self.transport.connection()?, subscription_id, user, &filters);
         let filters = filters.into_iter().map(|(requested, _)| requested).collect();
-        match subscribed {
-            SubscribeProgress::Now(answers) => {
-                Some(Event::Subscribed { packet_id, subscription_id, filters, results: answers })
-            }
+        let packet = UnansweredSubscribe { packet_id, subscription_id, filters };
+
+        let (packets, prepared) = self.add_to_pipeline(ChangeKind::Subscribe, |pipeline, has_successor| {
+            pipeline.add_subscribe(packet, prepared, user, has_successor)
+        })?;
+
+        match self.broker.subscriber.subscribe_all(self.transport.connection()?, prepared) {
+            SubscribeProgress::Now(results) => self.respond(subscribe_responses(packets, results)),
             SubscribeProgress::Later(answers) => {
-                self.pending_step =
-                    Some(Box::new(PendingStep::Subscribe { packet_id, subscription_id, filters, answers }));
+                self.pending_step = Some(Box::new(PendingStep::Subscribe { packets, answers }));
                 None
             }
         }
     }
 
     /// Completes an UNSUBSCRIBE. Returns `None` if the change must be committed first.
-    pub(crate) fn complete_unsubscribe(
+    fn complete_unsubscribe(
         &mut self,
         packet_id: NonZeroU16,
-        answers: Vec<UnsubscribeResult>,
+        results: Vec<UnsubscribeResult>,
+        filters: &[String],
+        may_share: bool,
     ) -> Option<Event> {
-        let Some(committed) = self.transport.connection()?.wait_committed() else {
-            return Some(Event::Unsubscribed { packet_id, results: answers });
-        };
-        self.pending_step = Some(Box::new(PendingStep::Unsubscribe { packet_id, answers, committed }));
+        let response = Event::Unsubscribed { packet_id, results };
+        let responses = self.add_to_pipeline(ChangeKind::Unsubscribe, |pipeline, has_successor| {
+            pipeline.add_unsubscribe(response, filters, may_share && has_successor)
+        })?;
+
+        // The commit covers all earlier changes.
+        let Some(committed) = self.transport.connection()?.wait_committed() else { return self.respond(responses) };
+        self.pending_step = Some(Box::new(PendingStep::Unsubscribe { responses, committed }));
         None
+    }
+
+    /// `add` learns whether the client's next packet is of the same kind and has arrived.
+    fn add_to_pipeline<R>(&mut self, kind: ChangeKind, add: impl FnOnce(&mut Pipeline, bool) -> R) -> R {
+        let backlog = self.read_ahead.as_deref().map(|ahead| ahead.backlog());
+        let has_successor = self.transport.next_change(backlog) == Some(kind);
+
+        let added = add(self.pipeline.get_or_insert_default(), has_successor);
+        self.pipeline.take_if(|_| !has_successor);
+        added
+    }
+
+    /// Returns the first response. The others precede the client's next request.
+    fn respond(&mut self, mut responses: VecDeque<Event>) -> Option<Event> {
+        let first = responses.pop_front();
+        if !responses.is_empty() {
+            self.pending_step = Some(Box::new(PendingStep::Responses(responses)));
+        }
+
+        first
     }
 
     /// Converts the result of an asynchronous publish, subscribe or unsubscribe operation into the connection's next
@@ -281,13 +313,13 @@ impl<T: Transport> Engine<T> {
             (PendingStep::Publish { message, receipt, .. }, StepResult::Dispatched(progress)) => {
                 self.handle_publish_result(&message, receipt, progress)
             }
-            (
-                PendingStep::Subscribe { packet_id, subscription_id, filters, .. },
-                StepResult::SubscribeResults(answers),
-            ) => Some(Event::Subscribed { packet_id, subscription_id, filters, results: answers }),
-            (PendingStep::Unsubscribe { packet_id, answers, .. }, StepResult::Committed(true)) => {
-                Some(Event::Unsubscribed { packet_id, results: answers })
+            (PendingStep::Subscribe { packets, .. }, StepResult::SubscribeResults(results)) => {
+                self.respond(subscribe_responses(packets, results))
             }
+            (
+                PendingStep::Unsubscribe { responses, .. } | PendingStep::Responses(responses),
+                StepResult::Committed(true),
+            ) => self.respond(responses),
             (PendingStep::Retained { packet, .. }, result) => {
                 if let Some(ahead) = &mut self.read_ahead {
                     ahead.record_progress(self.broker.lease.now());
@@ -308,7 +340,9 @@ impl<T: Transport> Engine<T> {
                 self.pending_step = Some(Box::new(step));
                 Some(Event::ConnectionLost)
             }
-            (PendingStep::PathChange { packet_id, filters, user, .. }, _) => self.unsubscribe(packet_id, filters, user),
+            (PendingStep::PathChange { packet_id, filters, user, .. }, _) => {
+                self.unsubscribe(packet_id, filters, user, false)
+            }
             // Only an UNSUBSCRIBE whose commit failed gets here.
             (_, StepResult::Committed(_)) => Some(Event::Close(CloseReason::NodeLost)),
             // This case cannot occur, because the type of a result always matches the pending operation.

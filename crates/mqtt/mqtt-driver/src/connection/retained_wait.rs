@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 /// ends before the listener closes a connection that makes no progress.
 const RETAINED_WAIT_TIMEOUT_MS: u64 = 8000;
 /// Only this many SUBSCRIBEs in a row wait. A longer run would take the sum of its reads, which otherwise overlap it.
-const WAITING_SUBSCRIBES_MAX: u8 = 8;
+pub(super) const WAITING_SUBSCRIBES_MAX: u8 = 8;
 
 /// Decides which of a client's packets must not overtake retained messages.
 #[derive(Default)]

@@ -18,7 +18,9 @@ use ntex::{
     util::Either,
 };
 use rollcall_broker::{Broker, Connection, LocalDelivery, OpenSocket};
-use rollcall_mqtt_driver::{PacketStart, PacketTooLarge, Received, ScanMode, Scanned, Transport};
+use rollcall_mqtt_driver::{
+    Backlog as _, ChangeKind, PacketStart, PacketTooLarge, Received, ScanMode, Scanned, Transport,
+};
 use rollcall_session::{DecodeFault, Event, Outgoing, Packet};
 use rollcall_types::{BootTime, DisconnectReason, Protocol};
 use std::{
@@ -33,6 +35,9 @@ use tokio::time::{Instant, timeout};
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The part of [`CLOSE_TIMEOUT`] in which the client can read the rest of a large message before the final packet.
 const PARTIAL_PUBLISH_TIMEOUT: Duration = Duration::from_secs(1);
+
+const SUBSCRIBE: u8 = 8;
+const UNSUBSCRIBE: u8 = 10;
 
 /// The usual encodings of DISCONNECT. A payload that ends in the same bytes only prolongs one turn of its connection.
 const DISCONNECTS: [&[u8]; 3] = [b"\xE0\x00", b"\xE0\x01\x00", b"\xE0\x02\x00\x00"];
@@ -111,6 +116,22 @@ impl Transport for ClientStream {
 
     fn peek_packet(&self) -> Option<PacketStart> {
         self.outbound.io.with_read_dst(|buf| packet_start(buf))
+    }
+
+    fn next_change(&self, backlog: Option<&EncodedBacklog>) -> Option<ChangeKind> {
+        let first_byte = match backlog.filter(|backlog| !backlog.is_empty()) {
+            Some(backlog) => backlog.first_byte()?,
+            None => self
+                .outbound
+                .io
+                .with_read_dst(|buf| packet_start(buf).filter(|next| next.bytes <= buf.len()).map(|_| buf[0]))?,
+        };
+
+        match first_byte >> 4 {
+            SUBSCRIBE => Some(ChangeKind::Subscribe),
+            UNSUBSCRIBE => Some(ChangeKind::Unsubscribe),
+            _ => None,
+        }
     }
 
     fn poll_scan(&self, backlog: &mut EncodedBacklog, mode: ScanMode, cx: &mut Context<'_>) -> Poll<Received<Scanned>> {

@@ -63,6 +63,11 @@ impl EncodedBacklog {
         }
     }
 
+    /// Returns the first byte of the oldest packet, unless that is a DISCONNECT.
+    pub(crate) fn first_byte(&self) -> Option<u8> {
+        self.bytes.front().copied()
+    }
+
     /// Removes and returns the oldest packet. A DISCONNECT is returned last.
     pub(crate) fn pop(&mut self) -> Option<BytesMut> {
         let header: Vec<u8> = self.bytes.iter().take(FIXED_HEADER_BYTES_MAX).copied().collect();

@@ -12,4 +12,5 @@ mod membership;
 mod moves;
 mod other_clients;
 mod overridden_limits;
+mod pipelining;
 mod subscriptions;
