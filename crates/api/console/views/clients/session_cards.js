@@ -1,6 +1,6 @@
 // The session of a client: its queue and its subscriptions.
 
-import { query, request, segment } from "../../api/http.js";
+import { request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
 import { can } from "../../api/permissions.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
