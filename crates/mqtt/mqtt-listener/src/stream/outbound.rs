@@ -1,7 +1,7 @@
 //! Encodes packets for a client, and accounts for those that it has not read yet.
 
 use crate::{
-    stream::write_batch::WriteBatch,
+    stream::write_batch::{Output, WriteBatch},
     translate::{self, reason},
     transport::gate::Gate,
     wire::{self, WireCodec},
@@ -50,6 +50,12 @@ impl Outbound {
         !self.has_filters && !self.is_quic
     }
 
+    #[inline]
+    fn batch_and_output(&mut self) -> (&mut WriteBatch, Output<'_>) {
+        let direct = self.is_plain_tcp().then_some(&self.gate);
+        (&mut self.batch, Output { io: &self.io, direct })
+    }
+
     fn unsent_bytes(&self) -> usize {
         self.buffered_bytes() + self.batch.deferred_bytes()
     }
@@ -74,7 +80,8 @@ impl Outbound {
 
     /// Passes the encoded packets to the transport. Call it before the connection's task waits.
     pub(crate) fn flush(&mut self) {
-        self.batch.flush(&self.io);
+        let (batch, output) = self.batch_and_output();
+        batch.flush(output);
     }
 
     /// Counts what a slow client has not read yet toward the node's queue memory.
@@ -106,14 +113,15 @@ impl Outbound {
     #[inline]
     pub(crate) fn resume(&mut self) {
         if self.batch.has_partial() {
-            self.batch.resume(&self.io);
+            let (batch, output) = self.batch_and_output();
+            batch.resume(output);
         }
     }
 
     /// Waits until the transport has a partly written PUBLISH and the packets behind it, or is closed.
     pub(crate) async fn complete_publish(&mut self) {
         while self.batch.has_partial() && self.io.flush(false).await.is_ok() {
-            self.batch.resume(&self.io);
+            self.resume();
         }
     }
 
@@ -139,7 +147,9 @@ impl Outbound {
 
             self.last_publish_bytes.set(buffer.len() - before + payload.len());
             self.wire.count_sent(outgoing, self.last_publish_bytes.get());
-            self.batch.append_payload(&publish.delivery, &self.io);
+
+            let (batch, output) = self.batch_and_output();
+            batch.append_payload(&publish.delivery, output);
             return Ok(());
         }
 
@@ -167,7 +177,9 @@ impl Outbound {
             return Err(PacketTooLarge);
         }
         self.wire.count_sent(outgoing, packet.len());
-        self.batch.append(packet, &self.io);
+
+        let (batch, output) = self.batch_and_output();
+        batch.append(packet, output);
         Ok(())
     }
 

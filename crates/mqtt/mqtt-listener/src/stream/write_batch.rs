@@ -1,22 +1,48 @@
 //! Collects the packets of one batch, because each access to ntex's write buffer costs more than encoding a packet.
 //!
+//! Plain TCP goes straight to the socket while that buffer is empty, and only the rest is copied to it.
+//!
 //! A large payload is copied to that buffer in chunks, as the client reads it. TLS would otherwise encrypt all of it at
 //! once, so sharing ntex's pages between connections would not be enough.
 
+use crate::transport::{gate::Gate, socket::write_directly};
 use ntex::io::IoBoxed;
 use rollcall_session::Delivery;
-use std::cell::Cell;
+use std::{cell::Cell, rc::Rc};
 
 /// This many bytes go to ntex at once, so that write backpressure starts in time.
 const BYTES_MAX: usize = 8 * 1024;
+/// The same for plain TCP, where each write is a system call.
+const DIRECT_BYTES_MAX: usize = 64 * 1024;
 /// A buffer that has grown beyond this for a packet with large properties is not reused.
-const SPARE_CAPACITY_MAX: usize = 8 * BYTES_MAX;
-/// Fills two of ntex's pages, and thus two system calls, including the framing of TLS and WebSocket.
+const SPARE_CAPACITY_MAX: usize = 2 * DIRECT_BYTES_MAX;
+/// Fills two of ntex's pages, including the framing of TLS and WebSocket.
 const CHUNK_BYTES: usize = 32_000;
 
 thread_local! {
     /// One buffer serves all connections of a worker, so that idle connections need none.
     static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// Where a batch is written.
+#[derive(Clone, Copy)]
+pub(super) struct Output<'a> {
+    pub(super) io: &'a IoBoxed,
+    /// Set for plain TCP.
+    pub(super) direct: Option<&'a Rc<Gate>>,
+}
+
+impl Output<'_> {
+    #[inline]
+    fn batch_bytes_max(self) -> usize {
+        if self.direct.is_some() { DIRECT_BYTES_MAX } else { BYTES_MAX }
+    }
+
+    /// Returns how many bytes the socket has accepted.
+    fn write_directly(self, first: &[u8], second: &[u8]) -> usize {
+        let is_next = |_: &_| self.io.is_active() && self.io.with_write_dst(|pages| pages.is_empty());
+        self.direct.filter(is_next).map_or(0, |gate| write_directly(gate, first, second))
+    }
 }
 
 #[derive(Default)]
@@ -46,36 +72,41 @@ impl WriteBatch {
 
     /// Appends a whole packet.
     #[inline]
-    pub(super) fn append(&mut self, bytes: &[u8], io: &IoBoxed) {
-        if self.packets.len() + bytes.len() < BYTES_MAX {
+    pub(super) fn append(&mut self, bytes: &[u8], output: Output<'_>) {
+        if self.packets.len() + bytes.len() < output.batch_bytes_max() {
             self.buffer().extend_from_slice(bytes);
         } else {
-            self.write(bytes, io);
+            self.write(bytes, output);
         }
     }
 
     /// Appends the payload of a PUBLISH. What the transport cannot take yet waits for [`Self::resume`].
     #[inline]
-    pub(super) fn append_payload(&mut self, delivery: &Delivery, io: &IoBoxed) {
+    pub(super) fn append_payload(&mut self, delivery: &Delivery, output: Output<'_>) {
         let payload = &delivery.message.payload;
-        if self.packets.len() + payload.len() < BYTES_MAX {
+        if self.packets.len() + payload.len() < output.batch_bytes_max() {
             self.packets.extend_from_slice(payload);
         } else {
-            self.write_payload(delivery, io);
+            self.write_payload(delivery, output);
         }
     }
 
     #[inline(never)]
-    fn write_payload(&mut self, delivery: &Delivery, io: &IoBoxed) {
+    fn write_payload(&mut self, delivery: &Delivery, output: Output<'_>) {
         let payload = &delivery.message.payload;
-        let written = CHUNK_BYTES.saturating_sub(self.packets.len());
-        if payload.len() <= written || self.partial.is_some() {
-            return self.write(payload, io);
+        if self.partial.is_some() {
+            return self.write(payload, output);
         }
 
-        self.write(&payload[..written], io);
+        let sent = self.write_directly(payload, output);
+        let written = payload.len().min(sent + CHUNK_BYTES.saturating_sub(self.packets.len()));
+        self.copy_to_ntex(&payload[sent..written], output);
+        if written == payload.len() {
+            return;
+        }
+
         self.partial = Some(Box::new(PartialPublish { delivery: delivery.clone(), written, responses: Vec::new() }));
-        self.resume(io);
+        self.resume(output);
     }
 
     #[inline]
@@ -95,12 +126,17 @@ impl WriteBatch {
     }
 
     /// Continues a partial PUBLISH. If it remains partial, there is write backpressure, whose end wakes the connection.
-    pub(super) fn resume(&mut self, io: &IoBoxed) {
+    pub(super) fn resume(&mut self, output: Output<'_>) {
+        let io = output.io;
+
         // ntex reports backpressure until the connection polls the stream, even if the socket has taken everything.
         while let Some(partial) = &mut self.partial
             && (!io.is_wr_backpressure() || io.with_write_dst(|pages| pages.is_empty()))
         {
-            let rest = &partial.delivery.message.payload[partial.written..];
+            let payload = &partial.delivery.message.payload;
+            partial.written += output.write_directly(&payload[partial.written..], &[]);
+
+            let rest = &payload[partial.written..];
             let is_last = rest.len() <= CHUNK_BYTES;
             let result = io.with_write_src(|pages| {
                 pages.extend_from_slice(&rest[..rest.len().min(CHUNK_BYTES)]);
@@ -119,9 +155,9 @@ impl WriteBatch {
     }
 
     /// Passes the packets to ntex, and returns the buffer to the worker.
-    pub(super) fn flush(&mut self, io: &IoBoxed) {
+    pub(super) fn flush(&mut self, output: Output<'_>) {
         if !self.packets.is_empty() {
-            self.write(&[], io);
+            self.write(&[], output);
         }
         let buffer = std::mem::take(&mut self.packets);
         if (1..=SPARE_CAPACITY_MAX).contains(&buffer.capacity()) {
@@ -129,15 +165,33 @@ impl WriteBatch {
         }
     }
 
-    fn write(&mut self, tail: &[u8], io: &IoBoxed) {
+    fn write(&mut self, tail: &[u8], output: Output<'_>) {
         if let Some(partial) = &mut self.partial {
             partial.responses.append(&mut self.packets);
             partial.responses.extend_from_slice(tail);
             return;
         }
 
+        let sent = self.write_directly(tail, output);
+        self.copy_to_ntex(&tail[sent..], output);
+    }
+
+    /// Removes the packets that the socket accepts. Returns how many bytes of `tail` it has accepted after them.
+    fn write_directly(&mut self, tail: &[u8], output: Output<'_>) -> usize {
+        let sent = output.write_directly(&self.packets, tail);
+        let of_packets = sent.min(self.packets.len());
+        self.packets.drain(..of_packets);
+
+        sent - of_packets
+    }
+
+    fn copy_to_ntex(&mut self, tail: &[u8], output: Output<'_>) {
+        if self.packets.is_empty() && tail.is_empty() {
+            return;
+        }
+
         // This fails only if the socket is closed, which the read path reports.
-        drop(io.with_write_src(|pages| {
+        drop(output.io.with_write_src(|pages| {
             pages.extend_from_slice(&self.packets);
             pages.extend_from_slice(tail);
         }));

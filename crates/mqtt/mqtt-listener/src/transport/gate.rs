@@ -24,7 +24,7 @@ use tokio::{
 const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum size of one read.
-const READ_BYTES: usize = 16 * 1024;
+const READ_BYTES: usize = 64 * 1024;
 
 /// How long a socket keeps reading after its write side is shut down. Otherwise data from the client would cause a TCP
 /// reset, which could discard the final packet.

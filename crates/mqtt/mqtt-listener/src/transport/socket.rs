@@ -13,7 +13,7 @@ use rustix::net::{Shutdown, shutdown};
 use std::{
     cell::Cell,
     future::poll_fn,
-    io,
+    io::{self, IoSlice},
     rc::Rc,
     task::{Context, Poll},
 };
@@ -21,6 +21,26 @@ use tokio::{io::Interest, net::TcpStream, sync::oneshot, time::timeout};
 
 /// The maximum number of reads from a socket after a write has failed.
 const LAST_READS_MAX: usize = 4;
+const PAGES_PER_WRITE_MAX: usize = 8;
+
+/// Writes past ntex's buffer, which must be empty. Returns how many bytes the kernel has accepted. A pause or an error
+/// is left to the I/O task, which gets the rest.
+pub(crate) fn write_directly(gate: &Rc<Gate>, first: &[u8], second: &[u8]) -> usize {
+    let Some(socket) = gate.socket().filter(|_| matches!(gate.may_write(), Ok(true))) else { return 0 };
+    let slices = [first, second].map(IoSlice::new);
+
+    send((*socket).as_ref(), gate, &slices[..if second.is_empty() { 1 } else { 2 }]).unwrap_or(0)
+}
+
+/// The caller has just checked the lease.
+fn send(tcp: &TcpStream, gate: &Rc<Gate>, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    super::retransmissions::record_write(gate);
+
+    match slices {
+        [only] => tcp.try_write(only),
+        _ => tcp.try_write_vectored(slices),
+    }
+}
 
 /// An ntex stream over a TCP socket that checks the lease before each write.
 pub(crate) struct GatedTcp(Socket);
@@ -208,19 +228,21 @@ impl Socket {
     /// Writes until the socket would block. Returns the number of bytes written.
     fn write_pages(&self, pages: &mut BytePages) -> io::Result<usize> {
         let mut written = 0;
-        while let Some(mut page) = pages.take() {
-            super::retransmissions::record_write(&self.gate);
+        while !pages.is_empty() {
+            if !self.gate.may_write()? {
+                return Ok(written);
+            }
 
-            let sent = match self.gate.may_write() {
-                Ok(true) => self.tcp.try_write(page.as_ref()),
-                Ok(false) => {
-                    pages.prepend(page);
-                    return Ok(written);
-                }
-                Err(error) => Err(error),
-            };
-            page.advance_to(*sent.as_ref().unwrap_or(&0));
-            pages.prepend(page);
+            let mut slices = [IoSlice::new(&[]); PAGES_PER_WRITE_MAX];
+            let count = slices.iter_mut().zip(pages.iter()).map(|(slice, page)| *slice = IoSlice::new(page)).count();
+            let sent = send(&self.tcp, &self.gate, &slices[..count]);
+
+            match sent {
+                // `advance_to` would keep the last page, which an idle connection must not hold.
+                Ok(bytes) if bytes == pages.len() => pages.clear(),
+                Ok(bytes) => pages.advance_to(bytes),
+                Err(_) => {}
+            }
 
             match sent {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
