@@ -14,7 +14,7 @@
 use crate::{
     feed_routes,
     local_routes::LocalRoutes,
-    peer_acks::{needs_responsive_peer, pending_acks},
+    peer_acks::{RecentResponses, needs_responsive_peer, pending_acks},
     remote_routes::MemberLiveness,
     routes::Routes,
     stream_items::EncodedMessage,
@@ -53,6 +53,7 @@ pub struct Forwarder {
     ready_incarnation: watch::Sender<Incarnation>,
     /// The latest incarnation whose wait for its peers' routes has ended.
     routed_incarnation: AtomicU64,
+    responses: RecentResponses,
     me: NodeId,
 }
 
@@ -74,6 +75,7 @@ impl Forwarder {
             inboxes,
             ready_incarnation: watch::Sender::default(),
             routed_incarnation: AtomicU64::new(0),
+            responses: RecentResponses::default(),
             me,
         }
     }
@@ -156,7 +158,13 @@ impl Forwarder {
     pub(crate) async fn flush(&self, node: NodeId) -> bool {
         // The stream is ordered, so the acknowledgement of an empty item covers all earlier items.
         let Ok(receipt) = self.streams.send(node, Bytes::new()).await else { return false };
-        receipt.wait_for_ack().await
+        let is_live = receipt.wait_for_ack().await;
+
+        if is_live {
+            self.responses.record(node);
+        }
+
+        is_live
     }
 
     /// Periodically sends a route digest to the peers, so that any divergence is detected and repaired.
@@ -511,7 +519,7 @@ impl PeerPublisher for Forwarder {
         let mut receipts = Vec::with_capacity(peers.len());
         let mut delayed = Vec::new();
         for (index, (peer, recipients)) in peers.iter().enumerate() {
-            let must_respond = needs_responsive_peer(message.qos, recipients);
+            let must_respond = needs_responsive_peer(message.qos, recipients) && !self.responses.contains(*peer);
             let queued = (!must_respond).then(|| self.streams.try_send(*peer, encoded.item_for(recipients)));
             if matches!(queued, None | Some(Err(EnqueueError::Full))) {
                 delayed.push((index, *peer, encoded.item_for(recipients), must_respond));

@@ -1,10 +1,34 @@
 //! Combines the responses of the peers to one message.
 
 use crate::stream_items::{failed_groups, is_rejection, is_unmatched};
+use parking_lot::Mutex;
 use rollcall_contracts::{NodeDelivery, PeerAcks, PendingAcks, UnservedGroup, mutants::Mutant};
 use rollcall_mesh::PendingReceipt;
 use rollcall_types::{Destination, NodeId, QoS};
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+/// How long a response shows that a peer is alive. A busy publisher thus waits for few round trips.
+const RESPONSE_VALIDITY: Duration = Duration::from_millis(20);
+
+/// When each peer was last found to respond. See [`needs_responsive_peer`].
+#[derive(Default)]
+pub(crate) struct RecentResponses(Mutex<BTreeMap<NodeId, Instant>>);
+
+impl RecentResponses {
+    pub(crate) fn record(&self, peer: NodeId) {
+        let mut responses = self.0.lock();
+        responses.retain(|_, at| at.elapsed() < RESPONSE_VALIDITY);
+        responses.insert(peer, Instant::now());
+    }
+
+    pub(crate) fn contains(&self, peer: NodeId) -> bool {
+        self.0.lock().get(&peer).is_some_and(|at| at.elapsed() < RESPONSE_VALIDITY)
+    }
+}
 
 /// Returns true if the peer must be known to respond before it is sent the message.
 ///

@@ -117,7 +117,8 @@ fn misspelling(arguments: &RollCallArguments, report: &RollCall) -> Option<Strin
 
     let FleetLabels { labels } = api.read(&format!("{fleet}/labels")).ok()?;
     if !labels.contains(&label) {
-        return Some(format!("the fleet has no label {label:?}{}", suggestion(&label, &labels)));
+        let hint = suggestion(&label, &labels);
+        return (value.is_some() || !hint.is_empty()).then(|| format!("the fleet has no label {label:?}{hint}"));
     }
 
     let value = value.filter(|value| !value.is_empty())?;
