@@ -6,21 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rollcall_filters::filter_matches;
-use rollcall_types::{ClientId, FeedPosition, PartitionId, QoS, split_shared};
+use rollcall_types::{ClientId, FeedPosition, PartitionId};
 use serde::{Deserialize, Serialize};
 
-use crate::parts::subscribed::StoredSubscription;
 use crate::spool::resync::{ResyncKind, ResyncScan};
 
 pub(crate) const GAP_TOPIC: &str = "$events/gap";
-
-pub(crate) fn queues_gap_notices(subscription: &StoredSubscription) -> bool {
-    let filter = subscription.filter();
-    let topics = split_shared(filter).map_or(filter, |(_, topics)| topics);
-
-    subscription.qos > QoS::AtMostOnce && filter_matches(topics, GAP_TOPIC)
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FeedSubscriber {

@@ -18,8 +18,10 @@
 
 use std::sync::Arc;
 
+use rollcall_filters::filter_matches;
 use rollcall_types::{
-    ClientId, Epoch, ExpiryExtension, Incarnation, Message, NodeId, Owner, PartitionId, split_condition,
+    ClientId, Epoch, ExpiryExtension, Incarnation, Message, NodeId, Owner, PartitionId, QoS, split_condition,
+    split_shared,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -28,7 +30,7 @@ use crate::command::{
 };
 use crate::loss_reason::LossReason;
 use crate::losses::Loss;
-use crate::missed::queues_gap_notices;
+use crate::missed::GAP_TOPIC;
 use crate::outcome::{AttachResult, EndedSession, Outcome};
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::{Connection, Inbox, Slot};
@@ -604,4 +606,11 @@ impl InboxState {
 
         Some(Outcome::Copied(processed as u32))
     }
+}
+
+fn queues_gap_notices(subscription: &StoredSubscription) -> bool {
+    let filter = subscription.filter();
+    let topics = split_shared(filter).map_or(filter, |(_, topics)| topics);
+
+    subscription.qos > QoS::AtMostOnce && filter_matches(topics, GAP_TOPIC)
 }
