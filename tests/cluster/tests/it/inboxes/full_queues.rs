@@ -4,8 +4,8 @@ use super::devices::{WITHIN, arrive, assert_gets, next_packet, persistent, publi
 use crate::common::{ALL, account_connect, call, next_text, parsed};
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind, user_connect};
-use rollcall_test_cluster::{Cluster, Options};
-use serde_json::Value;
+use rollcall_test_cluster::{Cluster, Options, deadline};
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const LIMIT: u16 = 10;
@@ -35,7 +35,7 @@ fn drop_oldest_keeps_the_newest_messages_and_the_loss_is_shown_logged_and_publis
     assert_eq!((&session["queued_messages"], &session["dropped_messages"]), (&LIMIT.into(), &7.into()));
     let event: Value = serde_json::from_str(&next_text(&mut watcher, WITHIN)).unwrap();
     assert_eq!((&event["event"], &event["clientid"]), (&"session.queue_full".into(), &"sleepy".into()));
-    rollcall_test_cluster::deadline::until("a node logs the client id", WITHIN, || {
+    deadline::until("a node logs the client id", WITHIN, || {
         let logs = ALL.map(|place| std::fs::read_to_string(cluster.nodes[place].log()).unwrap()).concat();
         let warning = logs.lines().find(|line| line.contains("is full and is dropping") && line.contains("sleepy"));
         warning.map(drop).ok_or_else(|| "no such line".to_owned())
@@ -75,19 +75,25 @@ fn a_waiting_publisher_with_unread_acknowledgements_is_closed_only_if_its_own_qu
     let limits = &[("client_queue_bytes", 300_000)];
     let cluster = Cluster::start(Options { limits, ..Options::beside_others() });
     let client = |id| persistent(Version::V311, id).keep_alive(0);
-    let send_burst = |client: &mut Connection, topic: &str| {
-        (1..=18).for_each(|packet_id| client.send_publish(topic, &[b' '; 100_000], 1, packet_id).unwrap());
+    let send_burst = |client: &mut Connection, place: usize, topic: &str| {
+        let message = json!({"topic": topic, "payload": " ".repeat(100_000), "qos": 1});
+        deadline::until("the queue is full", WITHIN, || {
+            let status = call(&cluster, (place, OPERATOR), "POST", "messages", &message).status;
+            if status == 429 { Ok(()) } else { Err(status.to_string()) }
+        });
+
+        (1..=14).for_each(|packet_id| client.send_publish(topic, &[b' '; 100_000], 1, packet_id).unwrap());
     };
 
     subscribed(&cluster, 0, &client("backend"), "readings", 1).disconnect().unwrap();
     let mut gateway = subscribed(&cluster, 1, &client("gateway"), "commands", 1);
     publish(&cluster, 0, "commands", 1, 0..1);
     assert_eq!(next_packet(&mut gateway).kind(), kind::PUBLISH);
-    send_burst(&mut gateway, "readings");
+    send_burst(&mut gateway, 1, "readings");
 
     // It stalls after the gateway, so it would also be closed after it.
     let mut echo = subscribed(&cluster, 2, &client("echo"), "echo", 1);
-    send_burst(&mut echo, "echo");
+    send_burst(&mut echo, 2, "echo");
 
     cluster.wait_online(&[0], "echo", false, 2 * WITHIN);
     cluster.assert_online(&[0], "gateway", true);
