@@ -60,9 +60,9 @@ pub trait Transport {
     /// Describes the first packet in the read buffer, which may be incomplete or invalid.
     fn peek_packet(&self) -> Option<PacketStart>;
 
-    /// Returns the kind of the next packet, if it changes subscriptions and has arrived completely. The packets of the
-    /// backlog precede those of the read buffer.
-    fn next_change(&self, backlog: Option<&Self::Backlog>) -> Option<ChangeKind>;
+    /// Counts up to `max` packets of this kind that come next and have arrived completely. The packets of the backlog
+    /// precede those of the read buffer, which may be left uncounted then.
+    fn count_next(&self, kind: ChangeKind, backlog: Option<&Self::Backlog>, max: usize) -> usize;
 
     // Reading ahead.
 

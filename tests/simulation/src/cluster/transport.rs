@@ -155,15 +155,15 @@ impl Transport for SimulatedSocket {
         None
     }
 
-    fn next_change(&self, backlog: Option<&PacketBacklog>) -> Option<ChangeKind> {
+    fn count_next(&self, kind: ChangeKind, backlog: Option<&PacketBacklog>, max: usize) -> usize {
         let wire = self.wire();
-        let waiting = backlog.and_then(|backlog| backlog.packets.front().or(backlog.disconnect.as_ref()));
+        let waiting = backlog.into_iter().flat_map(|backlog| backlog.packets.iter().chain(&backlog.disconnect));
+        let is_of_kind = |packet: &&Packet| match kind {
+            ChangeKind::Subscribe => matches!(packet, Packet::Subscribe(_)),
+            ChangeKind::Unsubscribe => matches!(packet, Packet::Unsubscribe { .. }),
+        };
 
-        match waiting.or(wire.read_buffer.front())? {
-            Packet::Subscribe(_) => Some(ChangeKind::Subscribe),
-            Packet::Unsubscribe { .. } => Some(ChangeKind::Unsubscribe),
-            _ => None,
-        }
+        waiting.chain(&wire.read_buffer).take(max).take_while(is_of_kind).count()
     }
 
     fn poll_scan(&self, backlog: &mut PacketBacklog, mode: ScanMode, cx: &mut Context<'_>) -> Poll<Received<Scanned>> {

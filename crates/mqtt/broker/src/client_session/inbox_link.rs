@@ -20,6 +20,8 @@ use std::{
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
+const DEFERRED_OPERATIONS_MAX: usize = 4096;
+
 /// The state that this node's connections share for one inbox group. A connection appears in each work list at most
 /// once.
 pub(crate) struct GroupLink {
@@ -67,6 +69,8 @@ pub(crate) struct InboxLink {
     pub(crate) duplicates: Mutex<DuplicateFilter>,
     /// A token that is cancelled once a delayed UNSUBSCRIBE is proposed to the inbox group.
     pub(crate) unsubscribe_proposed: Mutex<Option<CancellationToken>>,
+    /// See [`Self::propose_with_next`].
+    pub(crate) deferred: Mutex<Vec<Operation>>,
 }
 
 /// The inbox reads and delivery position reports that a session needs and has not requested before.
@@ -129,11 +133,37 @@ impl InboxLink {
             has_changed_subscriptions: AtomicBool::new(false),
             duplicates: Mutex::default(),
             unsubscribe_proposed: Mutex::default(),
+            deferred: Mutex::default(),
         }
     }
 
     /// Proposes an operation to the inbox group. It is proposed even if the caller drops the returned future.
     pub(crate) fn propose(&self, operation: Operation) -> PendingOutcome {
+        self.propose_deferred();
+        self.propose_now(operation)
+    }
+
+    /// Keeps an operation until the connection's next proposal or progress report, so that they share a commit.
+    pub(crate) fn propose_with_next(&self, operation: Operation) {
+        let mut deferred = self.deferred.lock();
+        match (deferred.last_mut(), operation) {
+            (Some(Operation::Unsubscribe(_, earlier)), Operation::Unsubscribe(_, filters)) => earlier.extend(filters),
+            (_, operation) => deferred.push(operation),
+        }
+
+        if deferred.len() >= DEFERRED_OPERATIONS_MAX {
+            drop(deferred);
+            self.propose_deferred();
+        }
+    }
+
+    fn propose_deferred(&self) {
+        // The lock keeps another thread's proposal behind these.
+        let mut deferred = self.deferred.lock();
+        std::mem::take(&mut *deferred).into_iter().for_each(|operation| drop(self.propose_now(operation)));
+    }
+
+    fn propose_now(&self, operation: Operation) -> PendingOutcome {
         let changes_subscriptions = matches!(
             operation,
             Operation::Subscribe(..) | Operation::Unsubscribe(..) | Operation::ChangeSuspensions(..)
@@ -170,6 +200,9 @@ impl InboxLink {
         &self,
         InboxProgressReport { below, finished, received, released }: InboxProgressReport,
     ) -> Progress {
+        // Another connection's link may propose the report.
+        self.propose_deferred();
+
         Progress { attachment: self.attachment, finished_below: below, finished, received, released }
     }
 
@@ -214,7 +247,11 @@ impl InboxLink {
             let attachment = self.attachment;
             let filter = filter.to_owned();
             let (partition, messages) = Default::default();
-            drop(self.propose(Operation::CopyRetained { attachment, filter, partition, messages, is_last: true }));
+            self.propose_with_next(Operation::CopyRetained { attachment, filter, partition, messages, is_last: true });
+
+            if counts_by_filter.is_empty() {
+                self.propose_deferred();
+            }
         }
     }
 }

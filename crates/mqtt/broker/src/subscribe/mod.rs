@@ -473,7 +473,7 @@ impl SubscribeHandler {
     }
 
     /// Removes the subscriptions and returns one result per filter. Fails without changing anything if the UNSUBSCRIBE
-    /// rate limit is exceeded.
+    /// rate limit is exceeded. [`Connection::wait_committed`] stores the change.
     pub fn unsubscribe(
         self: &Arc<Self>,
         connection: &Arc<Connection>,

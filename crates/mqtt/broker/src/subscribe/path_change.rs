@@ -185,8 +185,7 @@ impl SubscribeHandler {
         let paths = CurrentPaths::new(&remaining, filters.len());
         let switches_to_direct = filters.iter().any(|filter| paths.overlaps_direct(filter));
         if !switches_to_direct {
-            drop(link.propose(Operation::Unsubscribe(link.attachment, filters)));
-            return;
+            return link.propose_with_next(Operation::Unsubscribe(link.attachment, filters));
         }
 
         // `Connection::wait_committed` must not finish before the removal is proposed, so it waits for the token in

@@ -64,13 +64,15 @@ impl Pipeline {
         packet: UnansweredSubscribe,
         prepared: PreparedSubscribe,
         user_properties: &[(String, String)],
-        has_successor: bool,
+        successors: usize,
     ) -> Option<(Vec<UnansweredSubscribe>, Vec<PreparedSubscribe>)> {
         let property_bytes: usize = user_properties.iter().map(|(name, value)| name.len() + value.len()).sum();
         let bytes = packet.filters.iter().map(|one| one.filter.len() + property_bytes + FILTER_OVERHEAD_BYTES).sum();
 
-        // The first packets of a run get their retained messages before the next SUBACK.
-        let may_wait = has_successor && self.subscribes.length >= WAITING_SUBSCRIBES_MAX.into();
+        // In a short run, each packet gets its retained messages before the next SUBACK.
+        let is_long = self.subscribes.length + successors >= usize::from(WAITING_SUBSCRIBES_MAX);
+        let may_wait = is_long && successors > 0;
+
         Some(self.subscribes.add((packet, prepared), bytes, may_wait)?.into_iter().unzip())
     }
 

@@ -254,8 +254,8 @@ impl<T: Transport> Engine<T> {
         let filters = filters.into_iter().map(|(requested, _)| requested).collect();
         let packet = UnansweredSubscribe { packet_id, subscription_id, filters };
 
-        let (packets, prepared) = self.add_to_pipeline(ChangeKind::Subscribe, |pipeline, has_successor| {
-            pipeline.add_subscribe(packet, prepared, user, has_successor)
+        let (packets, prepared) = self.add_to_pipeline(ChangeKind::Subscribe, |pipeline, successors| {
+            pipeline.add_subscribe(packet, prepared, user, successors)
         })?;
 
         match self.broker.subscriber.subscribe_all(self.transport.connection()?, prepared) {
@@ -276,8 +276,8 @@ impl<T: Transport> Engine<T> {
         may_share: bool,
     ) -> Option<Event> {
         let response = Event::Unsubscribed { packet_id, results };
-        let responses = self.add_to_pipeline(ChangeKind::Unsubscribe, |pipeline, has_successor| {
-            pipeline.add_unsubscribe(response, filters, may_share && has_successor)
+        let responses = self.add_to_pipeline(ChangeKind::Unsubscribe, |pipeline, successors| {
+            pipeline.add_unsubscribe(response, filters, may_share && successors > 0)
         })?;
 
         // The commit covers all earlier changes.
@@ -286,13 +286,13 @@ impl<T: Transport> Engine<T> {
         None
     }
 
-    /// `add` learns whether the client's next packet is of the same kind and has arrived.
-    fn add_to_pipeline<R>(&mut self, kind: ChangeKind, add: impl FnOnce(&mut Pipeline, bool) -> R) -> R {
+    /// `add` learns how many packets of the same kind follow at least.
+    fn add_to_pipeline<R>(&mut self, kind: ChangeKind, add: impl FnOnce(&mut Pipeline, usize) -> R) -> R {
         let backlog = self.read_ahead.as_deref().map(|ahead| ahead.backlog());
-        let has_successor = self.transport.next_change(backlog) == Some(kind);
+        let successors = self.transport.count_next(kind, backlog, retained_wait::WAITING_SUBSCRIBES_MAX.into());
 
-        let added = add(self.pipeline.get_or_insert_default(), has_successor);
-        self.pipeline.take_if(|_| !has_successor);
+        let added = add(self.pipeline.get_or_insert_default(), successors);
+        self.pipeline.take_if(|_| successors == 0);
         added
     }
 

@@ -9,7 +9,7 @@ use crate::{
     transport::{gate::SocketClosed, peer_watch::PeerWatch},
     wire::{
         backlog::{BacklogDecoder, EncodedBacklog},
-        packet_start,
+        count_leading, packet_start,
     },
 };
 use ntex::{
@@ -118,19 +118,15 @@ impl Transport for ClientStream {
         self.outbound.io.with_read_dst(|buf| packet_start(buf))
     }
 
-    fn next_change(&self, backlog: Option<&EncodedBacklog>) -> Option<ChangeKind> {
-        let first_byte = match backlog.filter(|backlog| !backlog.is_empty()) {
-            Some(backlog) => backlog.first_byte()?,
-            None => self
-                .outbound
-                .io
-                .with_read_dst(|buf| packet_start(buf).filter(|next| next.bytes <= buf.len()).map(|_| buf[0]))?,
+    fn count_next(&self, kind: ChangeKind, backlog: Option<&EncodedBacklog>, max: usize) -> usize {
+        let packet_type = match kind {
+            ChangeKind::Subscribe => SUBSCRIBE,
+            ChangeKind::Unsubscribe => UNSUBSCRIBE,
         };
 
-        match first_byte >> 4 {
-            SUBSCRIBE => Some(ChangeKind::Subscribe),
-            UNSUBSCRIBE => Some(ChangeKind::Unsubscribe),
-            _ => None,
+        match backlog.filter(|backlog| !backlog.is_empty()) {
+            Some(backlog) => count_leading(backlog.contiguous_start(), packet_type, max),
+            None => self.outbound.io.with_read_dst(|buf| count_leading(buf, packet_type, max)),
         }
     }
 

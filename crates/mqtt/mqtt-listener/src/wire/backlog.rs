@@ -63,9 +63,9 @@ impl EncodedBacklog {
         }
     }
 
-    /// Returns the first byte of the oldest packet, unless that is a DISCONNECT.
-    pub(crate) fn first_byte(&self) -> Option<u8> {
-        self.bytes.front().copied()
+    /// Returns the oldest bytes, which may end within a packet.
+    pub(crate) fn contiguous_start(&self) -> &[u8] {
+        self.bytes.as_slices().0
     }
 
     /// Removes and returns the oldest packet. A DISCONNECT is returned last.

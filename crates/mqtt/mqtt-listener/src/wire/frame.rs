@@ -98,6 +98,17 @@ pub(crate) fn packet_start(src: &[u8]) -> Option<PacketStart> {
     Some(PacketStart { bytes: frame.len(), topic })
 }
 
+/// Counts up to `max` complete packets of one type at the start of `src`.
+pub(crate) fn count_leading(mut src: &[u8], packet_type: u8, max: usize) -> usize {
+    let skip_one = || {
+        let frame = peek(src, u32::MAX).ok()?.filter(|frame| frame.first_byte >> 4 == packet_type)?;
+        src = src.get(frame.len()..)?;
+        Some(())
+    };
+
+    std::iter::from_fn(skip_one).take(max).count()
+}
+
 /// Returns up to `TOPIC_BYTES_MAX` bytes of the topic at the start of a PUBLISH body. Returns `None` if the topic is
 /// empty or those bytes have not arrived yet.
 fn topic_prefix(body: &[u8]) -> Option<String> {

@@ -15,7 +15,7 @@ mod violation;
 use connect_frame::ConnectFrame;
 pub(crate) use cursor::NamePolicy;
 use frame::Frame;
-pub(crate) use frame::packet_start;
+pub(crate) use frame::{count_leading, packet_start};
 use ntex::codec::Decoder;
 use ntex::util::BytesMut;
 use ntex_mqtt::{v3, v5};
