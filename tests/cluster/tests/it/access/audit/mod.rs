@@ -63,7 +63,8 @@ fn every_node_logs_each_record_once_despite_a_crash_and_a_low_log_level() {
     let actions: Vec<Value> =
         text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["action"].clone()).collect();
     assert_eq!(actions, ["drain", "undrain"]);
-    assert_eq!(run("--object absent"), (Some(0), String::new()));
+    let (code, text) = run("--object absent");
+    assert!(code == Some(0) && text.lines().count() == 1 && text.contains("nothing matches \"absent\""), "{text}");
     let (code, text) = run("--action add_tokn");
     assert!(code == Some(1) && text.contains("add_token"), "{text}");
 }
