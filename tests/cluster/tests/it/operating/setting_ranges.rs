@@ -1,10 +1,10 @@
 //! A node serves with each numeric setting at the lowest and the highest value that it accepts.
 
-use crate::common::{cli, next_text};
-use crate::inboxes::devices::{WITHIN, persistent, subscribed};
+use crate::common::cli;
+use crate::inboxes::devices::{WITHIN, next_packet, persistent, subscribed};
 use rollcall_config::{KEYS, ValueKind};
 use rollcall_test_cluster::config::ADMIN;
-use rollcall_test_cluster::mqtt::Version;
+use rollcall_test_cluster::mqtt::{Version, kind};
 use rollcall_test_cluster::{Cluster, Options};
 
 /// Its highest value makes a node wait for the others.
@@ -35,7 +35,10 @@ fn assert_serves(variable: &str, value: u64) {
     let mut client = subscribed(&cluster, 0, &persistent(Version::V5, "a"), "t", 1);
     client.send_publish("t", b"1", 1, 1).unwrap();
 
-    assert_eq!(next_text(&mut client, WITHIN), "1");
+    let mut kinds = [(); 2].map(|()| next_packet(&mut client).kind());
+    kinds.sort_unstable();
+
+    assert_eq!(kinds, [kind::PUBLISH, kind::PUBACK]);
     cluster.wait_online(&[0], "a", true, WITHIN);
 }
 
