@@ -47,7 +47,8 @@ fn each_numeric_setting_works_at_both_ends_of_its_range() {
     let plain = Cluster::start(one_node());
     let check = ["config", "check", plain.nodes[0].config().to_str().unwrap()];
 
-    for key in KEYS.iter().filter(|key| key.path != NEEDS_OTHER_NODES) {
+    // The keys of a list's entries have no environment variables.
+    for key in KEYS.iter().filter(|key| key.path != NEEDS_OTHER_NODES && !key.path.contains("[]")) {
         let ValueKind::Integer(type_max) = key.kind else { continue };
         let variable = format!("ROLLCALL_{}", key.path.to_uppercase().replace('.', "__"));
         let is_accepted = |value: u64| {
