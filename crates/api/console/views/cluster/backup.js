@@ -50,8 +50,8 @@ function Download() {
       <div class="prose">
         <ul>
           <li>The cluster keeps serving. The audit log records the backup.</li>
-          <li>The file contains users, policies, tokens, certificates, identities, resources, client records, retained messages and sessions.</li>
-          <li>It does not contain the nodes' configuration, the spools of sinks or the history.</li>
+          <li>The file contains users, policies, tokens, certificates, identities, resources, client records, retained messages, sessions, spools and dead letters.</li>
+          <li>It does not contain the nodes' configuration or the history.</li>
           <li>The browser holds the file until it is complete. For a large cluster, use <code>rollcall backup</code>.</li>
           <li>Verify the file with <code>rollcall restore FILE --check</code>. A restore needs a new, empty cluster.</li>
         </ul>
