@@ -212,7 +212,7 @@ impl Forwarder {
         mut receipts: Vec<Option<PendingReceipt>>,
     ) -> PendingAcks {
         if !self.routes_changed_since(routes_version) {
-            return pending_acks(message.qos, peers, receipts);
+            return pending_acks(peers, receipts);
         }
 
         // Pattern routes are ignored here, because sessions that move between nodes do not use them.
@@ -239,7 +239,7 @@ impl Forwarder {
             peers.push((node, recipients));
         }
 
-        pending_acks(message.qos, peers, receipts)
+        pending_acks(peers, receipts)
     }
 
     /// Several inbox groups may announce the same pattern, but only one stores the inbox of the client that the topic
@@ -489,7 +489,7 @@ impl PeerPublisher for Forwarder {
             receipts.push(queued.ok());
         }
 
-        pending_acks(message.qos, peers, receipts)
+        pending_acks(peers, receipts)
     }
 
     fn publish(self: Arc<Self>, message: Arc<Message>, fan_out: FanOut) -> EnqueueFuture {
@@ -527,7 +527,7 @@ impl PeerPublisher for Forwarder {
             receipts.push(queued.and_then(Result::ok));
         }
         if delayed.is_empty() && !self.routes_changed_since(routes_version) {
-            return pending_acks(message.qos, peers, receipts).into_ready();
+            return pending_acks(peers, receipts).into_ready();
         }
 
         // The result is not ready (`Either::Right`). Wait for the delayed peers concurrently, and then send to the peers

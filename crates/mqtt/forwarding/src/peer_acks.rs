@@ -32,23 +32,19 @@ impl RecentResponses {
 
 /// Returns true if the peer must be known to respond before it is sent the message.
 ///
-/// A peer that fails may have delivered its last messages. Another member of a shared subscription must not get such a
-/// message at QoS 2, so that would lose every message that was sent to the peer between its failure and its fence.
+/// If a peer fails before it confirms a message, another member of the shared subscription gets it, perhaps as a second
+/// copy. This keeps QoS 2 messages from a peer that has stopped responding already.
 pub(crate) fn needs_responsive_peer(qos: QoS, recipients: &NodeDelivery) -> bool {
     qos == QoS::ExactlyOnce && !recipients.groups.is_empty()
 }
 
 /// Builds the pending acknowledgements for a message. An entry of `receipts` is `None` if that peer is no longer live.
-pub(crate) fn pending_acks(
-    qos: QoS,
-    peers: Vec<(NodeId, NodeDelivery)>,
-    receipts: Vec<Option<PendingReceipt>>,
-) -> PendingAcks {
-    PendingAcks { nodes: peers.len(), acks: Box::pin(collect_acks(qos, peers, receipts)) }
+pub(crate) fn pending_acks(peers: Vec<(NodeId, NodeDelivery)>, receipts: Vec<Option<PendingReceipt>>) -> PendingAcks {
+    PendingAcks { nodes: peers.len(), acks: Box::pin(collect_acks(peers, receipts)) }
 }
 
 /// Waits until every peer has responded to a message or is no longer live, and combines the responses.
-async fn collect_acks(qos: QoS, peers: Vec<(NodeId, NodeDelivery)>, receipts: Vec<Option<PendingReceipt>>) -> PeerAcks {
+async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, receipts: Vec<Option<PendingReceipt>>) -> PeerAcks {
     let mut unserved = Vec::new();
     let mut rejected = false;
     let mut unmatched = !peers.is_empty();
@@ -58,7 +54,6 @@ async fn collect_acks(qos: QoS, peers: Vec<(NodeId, NodeDelivery)>, receipts: Ve
 
     for ((peer, recipients), pending_receipt) in peers.into_iter().zip(receipts) {
         // `receipt` is `None` if the peer is no longer live.
-        let was_sent = pending_receipt.is_some();
         let receipt = match pending_receipt {
             Some(pending_receipt) => pending_receipt.wait_for_receipt().await,
             None => None,
@@ -73,11 +68,6 @@ async fn collect_acks(qos: QoS, peers: Vec<(NodeId, NodeDelivery)>, receipts: Ve
 
         let response = receipt.map(|(response, _)| response);
         rejected |= response.as_ref().is_some_and(is_rejection);
-
-        // The message shares the fate of the clean session's queue on that peer.
-        if was_sent && response.is_none() && needs_responsive_peer(qos, &recipients) {
-            continue;
-        }
 
         // Collect the shared subscriptions that this peer has not served, so that the caller can try other members.
         let client_hash = recipients.client_hash;
