@@ -14,7 +14,7 @@
 use crate::{
     feed_routes,
     local_routes::LocalRoutes,
-    peer_acks::{RecentResponses, needs_responsive_peer, pending_acks},
+    peer_acks::{needs_responsive_peer, pending_acks},
     remote_routes::MemberLiveness,
     routes::Routes,
     stream_items::EncodedMessage,
@@ -53,7 +53,6 @@ pub struct Forwarder {
     ready_incarnation: watch::Sender<Incarnation>,
     /// The latest incarnation whose wait for its peers' routes has ended.
     routed_incarnation: AtomicU64,
-    responses: RecentResponses,
     me: NodeId,
 }
 
@@ -75,7 +74,6 @@ impl Forwarder {
             inboxes,
             ready_incarnation: watch::Sender::default(),
             routed_incarnation: AtomicU64::new(0),
-            responses: RecentResponses::default(),
             me,
         }
     }
@@ -158,13 +156,7 @@ impl Forwarder {
     pub(crate) async fn flush(&self, node: NodeId) -> bool {
         // The stream is ordered, so the acknowledgement of an empty item covers all earlier items.
         let Ok(receipt) = self.streams.send(node, Bytes::new()).await else { return false };
-        let is_live = receipt.wait_for_ack().await;
-
-        if is_live {
-            self.responses.record(node);
-        }
-
-        is_live
+        receipt.wait_for_ack().await
     }
 
     /// Periodically sends a route digest to the peers, so that any divergence is detected and repaired.
@@ -212,7 +204,7 @@ impl Forwarder {
         mut receipts: Vec<Option<PendingReceipt>>,
     ) -> PendingAcks {
         if !self.routes_changed_since(routes_version) {
-            return pending_acks(peers, receipts);
+            return pending_acks(message.qos, peers, receipts);
         }
 
         // Pattern routes are ignored here, because sessions that move between nodes do not use them.
@@ -239,7 +231,7 @@ impl Forwarder {
             peers.push((node, recipients));
         }
 
-        pending_acks(peers, receipts)
+        pending_acks(message.qos, peers, receipts)
     }
 
     /// Several inbox groups may announce the same pattern, but only one stores the inbox of the client that the topic
@@ -489,7 +481,7 @@ impl PeerPublisher for Forwarder {
             receipts.push(queued.ok());
         }
 
-        pending_acks(peers, receipts)
+        pending_acks(message.qos, peers, receipts)
     }
 
     fn publish(self: Arc<Self>, message: Arc<Message>, fan_out: FanOut) -> EnqueueFuture {
@@ -519,7 +511,7 @@ impl PeerPublisher for Forwarder {
         let mut receipts = Vec::with_capacity(peers.len());
         let mut delayed = Vec::new();
         for (index, (peer, recipients)) in peers.iter().enumerate() {
-            let must_respond = needs_responsive_peer(message.qos, recipients) && !self.responses.contains(*peer);
+            let must_respond = needs_responsive_peer(message.qos, recipients);
             let queued = (!must_respond).then(|| self.streams.try_send(*peer, encoded.item_for(recipients)));
             if matches!(queued, None | Some(Err(EnqueueError::Full))) {
                 delayed.push((index, *peer, encoded.item_for(recipients), must_respond));
@@ -527,7 +519,7 @@ impl PeerPublisher for Forwarder {
             receipts.push(queued.and_then(Result::ok));
         }
         if delayed.is_empty() && !self.routes_changed_since(routes_version) {
-            return pending_acks(peers, receipts).into_ready();
+            return pending_acks(message.qos, peers, receipts).into_ready();
         }
 
         // The result is not ready (`Either::Right`). Wait for the delayed peers concurrently, and then send to the peers
