@@ -8,14 +8,19 @@ pub(crate) fn split_levels(text: &str) -> impl Iterator<Item = &str> {
     let mut unread = Some(text);
 
     std::iter::from_fn(move || {
-        let text = unread?;
-        let Some(slash) = text.bytes().position(|byte| byte == b'/') else {
-            return unread.take();
-        };
-
-        unread = Some(&text[slash + 1..]);
-        Some(&text[..slash])
+        let (level, rest) = split_first_level(unread?);
+        unread = rest;
+        Some(level)
     })
+}
+
+/// Returns the first level, and the others if there are any.
+#[inline]
+pub(crate) fn split_first_level(text: &str) -> (&str, Option<&str>) {
+    match text.bytes().position(|byte| byte == b'/') {
+        Some(slash) => (&text[..slash], Some(&text[slash + 1..])),
+        None => (text, None),
+    }
 }
 
 /// Maps topic level strings to ids. A secret hash seed prevents hash flooding by clients and does not affect any
@@ -39,6 +44,7 @@ impl LevelInterner {
         LevelInterner { seed, ..LevelInterner::default() }
     }
 
+    #[inline]
     pub(crate) fn find(&self, text: &str) -> Option<u32> {
         self.index.find(xxh3_64_with_seed(text.as_bytes(), self.seed), |id| *self.entries[id as usize].text == *text)
     }

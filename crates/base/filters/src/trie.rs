@@ -7,14 +7,12 @@
 
 use crate::{
     id_table::{IdTable, NONE},
-    levels::{LevelInterner, split_levels},
+    levels::{LevelInterner, split_first_level, split_levels},
     matching::is_dollar_topic,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const ROOT: u32 = 0;
-/// Topics with up to this many levels are matched without a heap allocation.
-const INLINE_LEVELS_MAX: usize = 16;
 /// Reserved level ids for `+` and `#`. Interned levels never reach these values.
 const PLUS: u32 = NONE - 1;
 const HASH: u32 = NONE - 2;
@@ -93,50 +91,27 @@ impl Trie {
     /// Calls `visit` for each trie node that matches a valid topic name, passing the index of the node's subscriber
     /// list, or [`NONE`] if no filter ends at that node.
     pub(crate) fn for_each_match(&self, topic: &str, mut visit: impl FnMut(u32)) {
-        match topic.bytes().filter(|byte| *byte == b'/').count() + 1 {
-            count @ ..=INLINE_LEVELS_MAX => {
-                let mut levels = [None; INLINE_LEVELS_MAX];
-                let mut waiting = [(ROOT, 0); INLINE_LEVELS_MAX + 1];
-                self.walk(topic, &mut levels[..count], &mut waiting, &mut visit);
-            }
-            count => self.walk(topic, &mut vec![None; count], &mut vec![(ROOT, 0); count + 1], &mut visit),
-        }
-    }
+        // A depth-first search, which leaves a `+` for later if the level also matches literally.
+        let mut forks = Vec::new();
+        let mut next = Some((ROOT, Some(topic)));
 
-    /// Searches the trie depth-first. `waiting` is the stack and must start with the root. Each node has at most two
-    /// matching children, so the stack grows by at most one node per level.
-    fn walk(&self, topic: &str, levels: &mut [Option<u32>], waiting: &mut [(u32, usize)], visit: &mut impl FnMut(u32)) {
-        for (found, level) in levels.iter_mut().zip(split_levels(topic)) {
-            *found = self.levels.find(level);
-        }
-
-        let hidden = is_dollar_topic(topic);
-        let mut count = 1;
-        while count > 0 {
-            count -= 1;
-
-            let (id, depth) = waiting[count];
+        while let Some((id, unread)) = next.take().or_else(|| forks.pop()) {
             let node = &self.nodes[id as usize];
-            let wildcards = !(hidden && depth == 0);
+            let wildcards = id != ROOT || !is_dollar_topic(topic);
             if wildcards && node.hash != NONE {
                 visit(self.slot(node.hash)); // `#` includes the parent level: "a/#" matches "a"
             }
 
-            let Some(level) = levels.get(depth) else {
+            let Some((level, rest)) = unread.map(split_first_level) else {
                 visit(node.slot);
                 continue;
             };
 
-            if wildcards && node.plus != NONE {
-                waiting[count] = (node.plus, depth + 1);
-                count += 1;
-            }
-
+            next = (wildcards && node.plus != NONE).then_some((node.plus, rest));
             if node.literal_children > 0
-                && let Some(next) = level.and_then(|level| self.literal_child(id, level))
+                && let Some(child) = self.levels.find(level).and_then(|level| self.literal_child(id, level))
             {
-                waiting[count] = (next, depth + 1);
-                count += 1;
+                forks.extend(next.replace((child, rest)));
             }
         }
     }
@@ -159,6 +134,7 @@ impl Trie {
         Some(node)
     }
 
+    #[inline]
     fn literal_child(&self, parent: u32, level: u32) -> Option<u32> {
         self.index.find(hash(parent, level, self.seed), |id| {
             let node = &self.nodes[id as usize];
