@@ -71,6 +71,11 @@ impl RemoteRoutes {
         RemoteRoutes { strategy, ..RemoteRoutes::default() }
     }
 
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.routes.is_empty()
+    }
+
     pub(crate) fn set_local_node(&mut self, me: NodeId) {
         self.routes.set_local_node(me);
     }

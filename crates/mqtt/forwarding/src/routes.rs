@@ -71,6 +71,10 @@ impl Routes {
         // Read the version before the routes, so that a concurrent change triggers a second lookup.
         let routes_version = Some(self.version());
         let mut remote = self.remote.read();
+        if remote.is_empty() {
+            return Some(FanOut { routes_version, ..FanOut::local_only() });
+        }
+
         let mut matches = matching_routes(&remote, topic, qos);
         if !matches.patterns.is_empty() {
             let matches = Rc::make_mut(&mut matches);

@@ -78,6 +78,11 @@ impl PatternRoutes {
         result
     }
 
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.is_empty()
+    }
+
     /// Returns one entry for each client that the topic names. Calls `on_qos_0_route` for each matching inbox group
     /// whose route also matches QoS 0.
     pub(crate) fn matches(

@@ -248,6 +248,17 @@ impl PeerRoutes {
         matches
     }
 
+    /// Returns true if no topic can match, because there is no other node and no inbox has a subscription.
+    #[must_use]
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.peers.is_empty()
+            && self.inboxes.is_empty()
+            && self.shared_in_inboxes.is_empty()
+            && self.conditional_inboxes.is_empty()
+            && self.patterns.is_empty()
+    }
+
     /// Adds the inbox groups whose routes match. If a match depends on a QoS 0 route or a condition, also records the
     /// log index up to which this node knows the group's routes. The group uses that index to recognize a message that
     /// was routed before a client went offline or a condition changed.

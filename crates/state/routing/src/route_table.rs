@@ -92,6 +92,11 @@ impl<K: Ord + Copy + Default, V: Copy> RouteTable<K, V> {
         }
     }
 
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.trie.is_empty() && self.shapes.is_empty()
+    }
+
     /// Visits each route that matches a valid topic name.
     pub(crate) fn for_each_match(&self, topic: &str, mut visit: impl FnMut(K, V)) {
         self.trie.for_each_match(topic, |key, value| visit(*key, *value));

@@ -38,6 +38,7 @@ pub struct NodeDelivery {
 impl NodeDelivery {
     /// Selects all non-shared subscribers and all shared groups.
     #[must_use]
+    #[inline]
     pub const fn all_subscribers() -> Self {
         NodeDelivery {
             plain: true,
@@ -109,6 +110,7 @@ pub struct FanOut {
 impl FanOut {
     /// Creates a fan-out that delivers only on this node.
     #[must_use]
+    #[inline]
     pub const fn local_only() -> Self {
         FanOut { local: NodeDelivery::all_subscribers(), peers: Vec::new(), inboxes: Vec::new(), routes_version: None }
     }
@@ -123,6 +125,7 @@ impl FanOut {
 
     /// Sets [`NodeDelivery::is_tentative`] for the local node and all peers.
     #[must_use]
+    #[inline]
     pub fn with_tentative(mut self, is_tentative: bool) -> Self {
         self.local.is_tentative = is_tentative;
         self.peers.iter_mut().for_each(|(_, part)| part.is_tentative = is_tentative);
@@ -131,6 +134,7 @@ impl FanOut {
 
     /// Sets the publisher for the local node and all peers.
     #[must_use]
+    #[inline]
     pub fn with_publisher(mut self, publisher: &ClientId) -> Self {
         self.local.publisher = Some(publisher.clone());
         self.peers.iter_mut().for_each(|(_, part)| part.publisher = Some(publisher.clone()));

@@ -19,7 +19,6 @@ use std::{
     cell::{LazyCell, RefCell},
     collections::BTreeSet,
     num::NonZeroU32,
-    rc::Rc,
     sync::{Arc, atomic::Ordering},
 };
 
@@ -27,18 +26,19 @@ use std::{
 const CACHED_FILTERS_MAX: usize = 32;
 
 thread_local! {
-    static FILTERS: TopicCache<Generation, Rc<TopicFilters>> = const { TopicCache::empty() };
+    static FILTERS: TopicCache<Generation, TopicFilters> = const { TopicCache::empty() };
 }
 
 /// The filters that match a topic. Their subscribers are not cached, so the cache keeps no session alive.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct TopicFilters {
     plain: SmallVec<MatchedFilter, 4>,
     shared: SmallVec<MatchedFilter, 4>,
 }
 
 /// Returns the filters that match the topic. Each thread caches the result until the table's generation changes.
-fn matching_filters(inner: &Versioned<Inner>, topic: &str) -> Rc<TopicFilters> {
+#[inline]
+fn matching_filters(inner: &Versioned<Inner>, topic: &str) -> TopicFilters {
     let scope = 0; // The result depends only on the topic, so all entries share one scope.
     let key = Key::new(topic, scope, inner.generation());
     FILTERS.with(|cache| cache.get(&key)).unwrap_or_else(|| {
@@ -46,7 +46,6 @@ fn matching_filters(inner: &Versioned<Inner>, topic: &str) -> Rc<TopicFilters> {
         inner.table.for_each_filter(topic, |filter| filters.plain.push(filter));
         inner.shared.for_each_filter(topic, |filter| filters.shared.push(filter));
 
-        let filters = Rc::new(filters);
         if filters.plain.len() + filters.shared.len() <= CACHED_FILTERS_MAX {
             FILTERS.with(|cache| cache.insert(key, filters.clone()));
         }
@@ -81,6 +80,7 @@ pub(crate) struct Matches {
 }
 
 /// Sorts non-shared matches by session number, and merges those of the same session.
+#[inline]
 pub(crate) fn merge_by_session(matches: &mut MatchedSessions) {
     if matches.len() < 2 {
         return;
@@ -99,6 +99,7 @@ pub(crate) fn merge_by_session(matches: &mut MatchedSessions) {
 }
 
 impl MatchedSession {
+    #[inline]
     fn new(session: &Arc<ClientSession>, options: &SubscriptionOptions, group: Option<Arc<str>>) -> Self {
         MatchedSession {
             session: session.clone(),
@@ -289,6 +290,7 @@ impl Subscriptions {
 
     /// Tries to evaluate the conditions of the shared subscriptions that match the topic. `check` records those that
     /// are too expensive to evaluate at once, so that the caller can evaluate them before it routes the message.
+    #[inline]
     pub(crate) fn check_shared_conditions(&self, topic: &str, check: &dyn ConditionCheck) {
         if !self.has_shared_conditions.load(Ordering::SeqCst) {
             return;
