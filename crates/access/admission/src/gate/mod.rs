@@ -400,6 +400,10 @@ impl rollcall_contracts::Admission for Admission {
         !self.config.conformance && self.users.policies().has_own_topics(&request)
     }
 
+    fn ignores_publish_topics(&self) -> bool {
+        self.users.policies().ignores_publish_topics()
+    }
+
     fn with_policies(&self, policies: &[rollcall_cluster::Policy]) -> rollcall_contracts::PermissionCheck<'_> {
         self.permission_check(policies)
     }

@@ -227,6 +227,12 @@ pub trait Admission: Send + Sync + 'static {
         false
     }
 
+    /// Returns true if a publish of an account without an ACL gets the same decision for all topics that do not start
+    /// with `$`.
+    fn ignores_publish_topics(&self) -> bool {
+        false
+    }
+
     /// Returns the decision of [`Admission::is_action_allowed`] and the rule that made it.
     fn explain(&self, account: &Account, asked: &PermissionRequest<'_>) -> Explanation;
 

@@ -84,6 +84,7 @@ fn is_exported(from: &impl Origin) -> bool {
 }
 
 /// Updates the connection's list of topics without a subscriber: a match removes the topic, and a miss adds it.
+#[inline]
 fn record_on_connection(connection: &Connection, message: &Message, matched: bool) {
     if matched {
         connection.record_matched(&message.topic);

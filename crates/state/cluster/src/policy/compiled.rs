@@ -80,6 +80,7 @@ pub struct CompiledPolicies {
     own_topics: OwnTopics,
     default_effect: Effect,
     uses_implicit_default: bool,
+    ignores_publish_topics: bool,
     compile_errors: Vec<(String, PolicyError)>,
 }
 
@@ -109,6 +110,7 @@ impl CompiledPolicies {
 
         CompiledPolicies {
             index: RuleIndex::build(&rules),
+            ignores_publish_topics: !rules.iter().any(Rule::names_publish_topics),
             rules,
             confinement: Some(Confinement::new(policies)),
             own_topics: OwnTopics::new(policies),
@@ -139,6 +141,13 @@ impl CompiledPolicies {
     #[must_use]
     pub fn has_own_topics(&self, request: &AccessRequest<'_>) -> bool {
         self.confinement.is_some() && (request.credential_rules.is_some() || self.own_topics.contains(request))
+    }
+
+    /// Returns true if a client without rules of its own may publish either to all topics that do not start with `$`,
+    /// or to none of them.
+    #[must_use]
+    pub fn ignores_publish_topics(&self) -> bool {
+        self.ignores_publish_topics
     }
 
     #[must_use]

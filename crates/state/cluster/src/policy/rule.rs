@@ -130,6 +130,10 @@ impl Rule {
             && (request.action == Action::Connect || self.matches_message(request, topic, values))
     }
 
+    pub(super) fn names_publish_topics(&self) -> bool {
+        self.actions[Action::Pub as usize] && !(self.resources.is_empty() && self.literals.is_empty())
+    }
+
     /// Compares the action and the client, but not the topic.
     pub(super) fn matches_client(&self, request: &AccessRequest<'_>, values: ClientInfo<'_>) -> bool {
         self.actions[request.action as usize]

@@ -109,6 +109,8 @@ pub(crate) struct FakeAdmission {
     /// Decides on all other topics. Set it before the first client connects.
     pub(crate) policy: OnceLock<fn(&Account, &PermissionRequest<'_>) -> bool>,
     pub(crate) permission_checks: AtomicUsize,
+    /// Claims that no policy names a topic, until one is forbidden.
+    pub(crate) ignores_topics: AtomicBool,
     /// The account of every client.
     pub(crate) account: OnceLock<Arc<Account>>,
     /// The user of that name is there no more.
@@ -185,6 +187,10 @@ impl Admission for FakeAdmission {
         !asked.resource.starts_with("forbidden")
             && forbidden.as_ref().is_none_or(|one| *one != asked.resource)
             && self.policy.get().is_none_or(|allows| allows(account, asked))
+    }
+
+    fn ignores_publish_topics(&self) -> bool {
+        self.ignores_topics.load(Ordering::SeqCst) && self.forbidden.lock().unwrap().is_none()
     }
 
     fn explain(&self, account: &Account, asked: &PermissionRequest<'_>) -> Explanation {

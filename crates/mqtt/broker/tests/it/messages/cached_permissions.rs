@@ -110,3 +110,27 @@ async fn a_permission_passes_to_no_other_connection_broker_or_address() {
     world.broker.access.recheck_after_migration(client.connection(), [10, 0, 0, 2].into());
     assert!(!is_allowed(&world, &client, &message("t")));
 }
+
+#[tokio::test]
+async fn one_decision_covers_all_ordinary_topics_until_a_policy_names_one() {
+    let world = with_policy(|_, request| !request.resource.starts_with('$'));
+    world.admission.ignores_topics.store(true, SeqCst);
+    let client = world.connect("a").await;
+
+    assert!(["t", "u", "v/w"].iter().all(|topic| is_allowed(&world, &client, &message(topic))));
+    assert_eq!(world.admission.permission_checks.load(SeqCst), 1);
+    assert!(!is_allowed(&world, &client, &message("$delayed/t")));
+
+    world.admission.forbid(Some("u"));
+    assert_eq!(["t", "u"].map(|topic| is_allowed(&world, &client, &message(topic))), [true, false]);
+}
+
+#[tokio::test]
+async fn each_topic_of_an_account_with_an_acl_gets_its_own_decision() {
+    let world = with_policy(|_, request| request.resource == "t");
+    world.admission.ignores_topics.store(true, SeqCst);
+    world.admission.account.set(Arc::new(account_with_size_rule())).unwrap();
+    let client = world.connect("a").await;
+
+    assert_eq!(["t", "u"].map(|topic| is_allowed(&world, &client, &message(topic))), [true, false]);
+}

@@ -237,6 +237,22 @@ fn random_policy() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
+    fn policies_that_ignore_topics_decide_all_publishes_alike(
+        policies in prop::collection::vec(random_policy(), 0..4),
+        last in prop::sample::select(&["default_policy", "last deny sub #"][..]),
+        default_effect in prop::sample::select(&[Effect::Allow, Effect::Deny][..]),
+    ) {
+        let text: String = policies.iter().enumerate().map(|(number, words)| format!("p{number} {words};")).collect();
+        let compiled = rollcall_cluster::CompiledPolicies::new(&list(&format!("{text} {last}")), default_effect);
+
+        for (username, client_id) in [("u1", Some("c1")), ("u2", Some("u2")), ("x", Some("c/1"))] {
+            let decide = |topic| compiled.decide(&AccessRequest { username, client_id, ..request(Action::Pub, topic) });
+            let allowed = ["a/c1", "a/c/1", "b", "b/p2p/c2", "/"].map(|topic| decide(topic).allowed);
+            prop_assert!(!compiled.ignores_publish_topics() || allowed == [allowed[0]; 5], "{:?}", allowed);
+        }
+    }
+
+    #[test]
     fn an_upgrade_changes_no_decision(policies in prop::collection::vec(random_policy(), 0..4), has_backend: bool) {
         let text: String = policies.iter().enumerate().map(|(number, words)| format!("p{number} {words};")).collect();
         let mut cluster = before_confinement(list(&format!("{text} default_policy")));
