@@ -3,6 +3,7 @@
 
 use rollcall_filters::filter_matches;
 use rollcall_types::{LogIndex, NodeId, QoS, split_condition, split_shared};
+use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::{Subscription, SuspensionChange};
@@ -46,11 +47,17 @@ impl Routing {
         let inbox = stored.inboxes.get_mut(slot)?;
         let away_from = inbox.last_node_if_offline();
         let earlier_changes = self.filters.changes.len();
+
+        let mut added = BTreeMap::<Box<str>, StoredSubscription>::new();
         for mut new in subscriptions.iter().map(StoredSubscription::new) {
             self.filters.intern(&mut new.joined);
-            match inbox.position_of(new.filter()) {
-                Ok(at) => {
-                    let old = &mut inbox.subscriptions[at];
+            let existing = match inbox.position_of(new.filter()) {
+                Ok(at) => inbox.subscriptions.get_mut(at),
+                Err(_) => added.get_mut(new.filter()),
+            };
+
+            match existing {
+                Some(old) => {
                     if new.is_suspended() {
                         new.suspension = old.suspension_at(new.qos, has_format_11);
                     }
@@ -71,12 +78,13 @@ impl Routing {
 
                     *old = new;
                 }
-                Err(at) => {
+                None => {
                     self.filters.replace(slot, &inbox.client_id, None, Some((&new, away_from)));
-                    inbox.insert_subscription(at, new);
+                    added.insert(new.filter().into(), new);
                 }
             }
         }
+        inbox.add_subscriptions(added.into_values());
 
         // If the routes already existed, SUBACK need not wait for this entry to reach other nodes.
         let is_unchanged = self.filters.changes.len() == earlier_changes;

@@ -140,10 +140,16 @@ impl Inbox {
         self.subscriptions.iter().filter(|one| one.is_suspended()).map(|one| one.filter().to_owned()).collect()
     }
 
-    pub(crate) fn insert_subscription(&mut self, at: usize, new: StoredSubscription) {
+    /// `new` must have no filter twice, and none that the inbox has.
+    pub(crate) fn add_subscriptions(&mut self, new: impl ExactSizeIterator<Item = StoredSubscription>) {
+        if new.len() == 0 {
+            return;
+        }
+
         let mut all = std::mem::take(&mut self.subscriptions).into_vec();
-        all.reserve_exact(1);
-        all.insert(at, new);
+        all.reserve_exact(new.len());
+        all.extend(new);
+        all.sort_by(|one, other| one.filter().cmp(other.filter()));
         self.subscriptions = all.into();
     }
 

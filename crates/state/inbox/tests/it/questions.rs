@@ -114,3 +114,22 @@ fn an_entry_has_readers_when_it_is_for_a_connection_or_for_another_group() {
     world.operate(accept(van, publish("t", "c", ExactlyOnce)));
     assert!(world.state.has_readers_for_last_entry());
 }
+
+#[test]
+fn one_operation_with_unsorted_and_repeated_filters_equals_one_operation_for_each() {
+    let added = [("m", AtLeastOnce), ("a", AtLeastOnce), ("t", ExactlyOnce), ("m", ExactlyOnce), ("z", AtLeastOnce)];
+    let added = added.map(|(filter, qos)| subscription(filter, qos));
+
+    let [together, separately] = [added.len(), 1].map(|per_operation| {
+        let mut world = World::default();
+        let car = world.subscriber("car", "t");
+        for some in added.chunks(per_operation) {
+            world.operate(Operation::Subscribe(car, some.to_vec()));
+        }
+
+        (world.state.routes("", 10), world.attach(connection("car", 2)).subscriptions)
+    });
+
+    assert_eq!(together, separately);
+    assert_eq!(together.1, [1, 3, 2, 4].map(|index| added[index].clone()));
+}
