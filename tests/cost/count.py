@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from callgrind import FIGURES, control, read_counts, take_profiles
-from loads import Messages, Queries, Returns
+from loads import Messages, Queries, Returns, Subscriptions
 from servers import Servers, start_example, start_rollcall
 from slow_clock import SlowClock
 
@@ -26,7 +26,7 @@ Figures = dict[str, float]
 @dataclass(frozen=True)
 class Case:
     name: str
-    load: Messages | Queries | Returns
+    load: Messages | Queries | Returns | Subscriptions
     warm_up: int
     operations: int
     # The bare server that can handle this load.
@@ -46,6 +46,7 @@ CASES = [
     Case("one per read, QoS 1", Messages(1, per_read=1), 1000, 5000, "bare_relay"),
     Case("20 000 topics, QoS 0", Messages(0, topics=20_000), 20_000, 20_000),
     Case("20 000 topics to one, QoS 1", Messages(1, shared=True, topics=20_000), 20_000, 20_000),
+    Case("subscribe and unsubscribe", Subscriptions(), 200, 1000),
     WITH_PASSWORD,
     WITH_TOKEN,
     Case("status, 1 connection", Queries(1), 50, 500, "bare_server"),

@@ -16,7 +16,7 @@ PAYLOAD = bytes(64)
 STATUS_IDS = 2000
 FLEET_NUMBERS = itertools.count()
 CONNECT, CONNACK, PUBLISH, PUBACK, SUBSCRIBE, SUBACK = 0x10, 0x20, 0x30, 0x40, 0x82, 0x90
-DISCONNECT = 0xE0
+UNSUBSCRIBE, UNSUBACK, DISCONNECT = 0xA2, 0xB0, 0xE0
 
 
 def basic(user: str) -> str:
@@ -120,6 +120,20 @@ class Messages:
             for publisher in publishers:
                 publisher.receive(PUBACK, self.per_read * self.qos)
             yield messages
+
+
+@dataclass(frozen=True)
+class Subscriptions:
+    """Each client subscribes to a new filter and unsubscribes from it."""
+
+    def rounds(self, stack: ExitStack, ports: list[int]) -> Iterator[int]:
+        clients = [MqttClient(stack, ports[0], f"bench-r{n}") for n in range(PUBLISHERS)]
+        for number in itertools.count():
+            bodies = [b"\0\1" + text(f"bench/{n}/replies/{number}") for n in range(PUBLISHERS)]
+            for client, body in zip(clients, bodies, strict=True):
+                client.exchange(packet(SUBSCRIBE, body + b"\0"), packet(SUBACK, b"\0\1\0"))
+                client.exchange(packet(UNSUBSCRIBE, body), packet(UNSUBACK, b"\0\1"))
+            yield PUBLISHERS
 
 
 @dataclass(frozen=True)

@@ -45,6 +45,10 @@ pub trait Transport {
 
     fn poll_packet(&self, cx: &mut Context<'_>) -> Poll<Received<Packet>>;
 
+    /// Removes up to `max` acknowledgements from the start of the read buffer, and passes them to `visit`. It may leave
+    /// any of them to [`Self::poll_packet`].
+    fn take_acknowledgements(&self, max: usize, visit: impl FnMut(Packet));
+
     /// Returns true if the read buffer is not empty.
     fn has_buffered_input(&self) -> bool;
 

@@ -149,7 +149,7 @@ impl ListenerContext {
     pub(crate) fn new(broker: Arc<Broker>, config: &ListenerConfig) -> Self {
         let io_config = IoConfig::new()
             .set_shutdown_timeout(FLUSH_TIMEOUT)
-            .set_read_size(BytePageSize::Size4, BUFFER_SIZE)
+            .set_read_size(BytePageSize::Size4, BytePageSize::Size64)
             .set_read_backpressure(BUFFER_SIZE.capacity())
             .set_write_backpressure(BUFFER_SIZE.capacity());
         let io = SharedCfg::new("mqtt").add(io_config).into();

@@ -60,6 +60,8 @@ impl RetainedState {
         let levels: Vec<&str> = filter.split('/').collect();
         let names_one_topic = !levels.iter().any(|level| matches!(*level, "+" | "#"));
         let mut from = from.map_or_else(String::new, |cursor| cursor.0.clone());
+        // Set if the scan continues after this key, and not at `from`.
+        let mut last_match = None;
         let mut keys = self.topics.iter_from(&from);
         let mut messages = Vec::new();
         let mut recent = Vec::new();
@@ -68,13 +70,13 @@ impl RetainedState {
         let mut looks = 0;
         loop {
             if messages.len() >= limits.messages || bytes >= limits.bytes || looks >= limits.keys_scanned {
-                return Page { messages, next: Some(RetainedCursor(from)), recent };
+                return Page { messages, next: Some(RetainedCursor(last_match.map_or(from, key_after))), recent };
             }
 
             looks += 1;
             let Some(kept) = keys.next() else { break };
             let key = kept.key();
-            from = match match_key(&levels, key) {
+            match match_key(&levels, key) {
                 KeyMatch::Matches => {
                     if let Some(message) = kept.to_message(now) {
                         bytes += kept.counted_bytes();
@@ -91,14 +93,15 @@ impl RetainedState {
                         break;
                     }
 
-                    key_after(key)
+                    last_match = Some(key);
                 }
                 KeyMatch::SkipTo(next) => {
                     keys = self.topics.iter_from(&next);
-                    next
+                    from = next;
+                    last_match = None;
                 }
                 KeyMatch::Done => break,
-            };
+            }
         }
 
         Page { messages, next: None, recent }

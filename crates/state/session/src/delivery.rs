@@ -35,6 +35,7 @@ const _: () = assert!(2 * size_of::<Delivery>() <= DELIVERY_BYTES, "a delivery m
 impl Delivery {
     /// Creates a delivery with default options. The message's expiry interval starts at `now`.
     #[must_use]
+    #[inline]
     pub fn new(message: Arc<Message>, qos: QoS, now: BootTime) -> Self {
         let expires_at = message.properties.expiry_s.map(|seconds| now.plus_ms(u64::from(seconds) * 1000));
         Delivery {
@@ -49,12 +50,14 @@ impl Delivery {
         }
     }
 
+    #[inline]
     pub(crate) fn has_expired(&self, now: BootTime) -> bool {
         self.expires_at.is_some_and(|at| now >= at)
     }
 
     /// Returns the size that counts against the queue limit. A message with several recipients counts fully in each of
     /// their queues, so that one client's limit does not depend on other clients.
+    #[inline]
     pub(crate) fn bytes(&self) -> usize {
         message_bytes(&self.message)
     }
@@ -83,6 +86,7 @@ pub struct OutgoingAlias {
 }
 
 impl OutgoingPublish {
+    #[inline]
     pub(crate) fn new(delivery: Delivery, packet_id: Option<NonZeroU16>, dup: bool, now: BootTime) -> Self {
         // Round up, so that an unexpired message is never sent with an expiry of 0.
         let left = |at: BootTime| u32::try_from(at.since(now).div_ceil(1000).max(1)).unwrap_or(u32::MAX);

@@ -119,6 +119,7 @@ impl Eq for DeliveryCharge {}
 const OVERHEAD_BYTES: usize = 64;
 
 /// Returns the size of the topic, payload and properties, plus a fixed overhead.
+#[inline]
 pub(crate) fn message_bytes(message: &Message) -> usize {
     let properties = &message.properties;
     let texts = [&properties.content_type, &properties.response_topic];

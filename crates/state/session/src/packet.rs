@@ -194,3 +194,14 @@ impl DecodeFault {
 fn response_version(level: u8) -> Protocol {
     if level == 2 || (6..0x80).contains(&level) { Protocol::V5 } else { Protocol::V311 }
 }
+
+impl Packet {
+    /// Returns true for PUBACK, PUBREC, PUBREL and PUBCOMP.
+    #[must_use]
+    #[inline]
+    pub fn is_acknowledgement(&self) -> bool {
+        use Packet::{PubAck, PubAckError, PubComp, PubRec, PubRel};
+
+        matches!(self, PubAck(_) | PubAckError(_) | PubRec { .. } | PubRel(_) | PubComp(_))
+    }
+}

@@ -135,6 +135,11 @@ impl Transport for SimulatedSocket {
         }
     }
 
+    fn take_acknowledgements(&self, max: usize, visit: impl FnMut(Packet)) {
+        let next = || self.wire().read_buffer.pop_front_if(|packet| packet.is_acknowledgement());
+        std::iter::from_fn(next).take(max).for_each(visit);
+    }
+
     fn has_buffered_input(&self) -> bool {
         !self.wire().read_buffer.is_empty()
     }

@@ -59,6 +59,12 @@ pub trait RetainedStore: Send + Sync + 'static {
     /// the changes in its partition count.
     async fn flush(&self, topic: Option<&str>);
 
+    /// Returns true if this node can tell without a wait that a linearizable read would find no message for a valid
+    /// filter.
+    fn has_no_match_now(&self, _filter: &str) -> bool {
+        false
+    }
+
     /// Returns the partitions that may have a message for a valid filter, in order. The others had none at a read point
     /// after this call. With `None`, the caller must read them all. The wait is bounded.
     async fn candidate_partitions(&self, _filter: &str) -> Option<Vec<PartitionId>> {

@@ -25,6 +25,7 @@ const OWN_MESSAGES_MAX: usize = 100_000;
 pub(crate) struct HeldBackQueue {
     since: Instant,
     holds: usize,
+    pub(super) has_timeout: bool,
     queue: Queue,
     /// The topics of the messages with the retain flag, including evicted ones. It spares most searches of a long queue.
     retained_topics: HashSet<String>,
@@ -32,7 +33,13 @@ pub(crate) struct HeldBackQueue {
 
 impl Default for HeldBackQueue {
     fn default() -> Self {
-        HeldBackQueue { since: Instant::now(), holds: 0, queue: Queue::default(), retained_topics: HashSet::new() }
+        HeldBackQueue {
+            since: Instant::now(),
+            holds: 0,
+            has_timeout: false,
+            queue: Queue::default(),
+            retained_topics: HashSet::new(),
+        }
     }
 }
 

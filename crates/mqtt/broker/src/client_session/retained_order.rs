@@ -5,6 +5,7 @@
 //! message of its topic if it has the retain flag. A *hold* delays live messages while retained messages are read.
 
 use crate::{
+    batch,
     client_session::{
         ClientSession, Inner, SessionClosed, WITH_QOS_0, WITHOUT_QOS_0, bounds::QueueBounds, end_congestion,
         held_back::HeldBackQueue,
@@ -13,7 +14,7 @@ use crate::{
 };
 use rollcall_session::{Delivery, OfferResult, QueueLimits, QueueUsage};
 use rollcall_types::{BootTime, Message};
-use std::{sync::atomic::Ordering, task::Waker, time::Duration};
+use std::{future::poll_fn, sync::atomic::Ordering, task::Waker, time::Duration};
 
 /// The result of offering a retained message to a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -120,20 +121,29 @@ impl ClientSession {
         };
 
         if let Some(waker) = waker {
-            waker.wake();
+            batch::wake(waker);
         }
 
         Ok(RetainedOfferResult::Queued)
     }
 
+    /// Waits until the queued retained messages are sent. It may never return if some of them are dropped instead.
+    pub(crate) async fn until_retained_sent(&self) {
+        poll_fn(|cx| self.inner.lock().unsent_retained.poll_sent(cx)).await;
+    }
+
     /// Starts delaying live messages so that retained messages go first. Each call needs a matching
-    /// [`ClientSession::release_hold`]. Returns true if they were not already being delayed.
-    pub(crate) fn hold_back(&self) -> bool {
+    /// [`ClientSession::release_hold`].
+    pub(crate) fn hold_back(&self) {
         let mut inner = self.inner.lock();
-        let is_first = inner.held_back.is_none();
         inner.held_back.get_or_insert_default().add_hold();
         inner.superseded.get_or_insert_default().holds += 1;
-        is_first
+    }
+
+    /// Returns true once for each delay of live messages. The caller must then limit its duration.
+    pub(crate) fn start_hold_timeout(&self) -> bool {
+        let mut inner = self.inner.lock();
+        inner.held_back.as_mut().is_some_and(|held_back| !std::mem::replace(&mut held_back.has_timeout, true))
     }
 
     /// Returns true if this is the session's current connection, and live messages wait for a SUBACK or for retained

@@ -2,13 +2,14 @@
 //! wait for them, so that no reply overtakes them, and no publish of its own replaces a value before it is read.
 
 use crate::{
+    batch,
     client_session::{ClientSession, Inner},
     order_timeouts::OrderWait,
 };
 use rollcall_types::BootTime;
 use std::{
     sync::{Arc, atomic::Ordering},
-    task::Waker,
+    task::{Context, Poll, Waker},
 };
 
 /// The limit of a wait for messages that are already read. A client may withhold its acknowledgements until it has the
@@ -25,12 +26,23 @@ pub(super) struct UnsentRetained {
     requested_at: BootTime,
     /// Set when a wait has ended early. The same reads then delay no further request.
     is_abandoned: bool,
+    /// Wakes the read that continues when `queued` is 0.
+    reader: Option<Waker>,
 }
 
 impl UnsentRetained {
     #[inline]
     pub(super) fn count_sent(&mut self) {
         self.queued = self.queued.saturating_sub(1);
+        if let Some(reader) = self.reader.take_if(|_| self.queued == 0) {
+            batch::wake(reader);
+        }
+    }
+
+    /// Returns `Ready` if the queued retained messages are sent.
+    pub(super) fn poll_sent(&mut self, cx: &Context<'_>) -> Poll<()> {
+        self.reader = (self.queued > 0).then(|| cx.waker().clone());
+        if self.queued > 0 { Poll::Pending } else { Poll::Ready(()) }
     }
 }
 

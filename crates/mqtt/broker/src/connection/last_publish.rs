@@ -19,7 +19,9 @@ impl LastPublish {
 
     /// Returns true if this publish was awaited.
     pub(super) fn record_publish(&self, now: BootTime) -> bool {
-        self.0.swap((now.0 << FLAG_BITS) | HAS_PUBLISHED, Ordering::Relaxed) & IS_AWAITED != 0
+        // The messages of a batch have the same time, and a load is cheaper than a swap.
+        let bits = (now.0 << FLAG_BITS) | HAS_PUBLISHED;
+        self.0.load(Ordering::Relaxed) != bits && self.0.swap(bits, Ordering::Relaxed) & IS_AWAITED != 0
     }
 
     /// Returns the time, and whether it is that of a publish. Unless there was a publish after `recent`, the same

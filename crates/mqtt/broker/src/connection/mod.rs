@@ -207,6 +207,7 @@ impl Connection {
     /// was requested, for example by a takeover. Check it before encoding each packet, including CONNACK. If it is false,
     /// the caller must close the connection. A batch checks the lease only once.
     #[must_use]
+    #[inline]
     pub fn may_send(&self) -> bool {
         !self.is_closing() && batch::lease_state(&*self.lease, self.incarnation) != LeaseState::Ended
     }
@@ -343,6 +344,7 @@ impl Connection {
 
     /// Returns true if messages are waiting for the client, possibly including ones that it published itself.
     #[must_use]
+    #[inline]
     pub fn has_pending_messages(&self) -> bool {
         self.session.has_pending_messages(self.number)
     }

@@ -40,14 +40,14 @@ pub(crate) struct ByteTotals {
 pub(crate) struct Traffic([Arc<TrafficCounters>; SHARDS]);
 
 impl ByteCounters {
-    /// Counts a packet of this size.
-    pub fn add_packet(&self, bytes: usize) {
-        self.packets.fetch_add(bytes as u64, Ordering::Relaxed);
-    }
-
-    /// Counts the payload of a PUBLISH, in addition to its packet.
-    pub fn add_payload(&self, bytes: usize) {
-        self.payloads.fetch_add(bytes as u64, Ordering::Relaxed);
+    /// Adds the bytes of whole packets, and those of the payloads among them.
+    #[inline]
+    pub fn add(&self, packet_bytes: usize, payload_bytes: usize) {
+        for (counter, bytes) in [(&self.packets, packet_bytes), (&self.payloads, payload_bytes)] {
+            if bytes > 0 {
+                counter.fetch_add(bytes as u64, Ordering::Relaxed);
+            }
+        }
     }
 }
 
@@ -61,6 +61,7 @@ pub struct PacketCounters {
 
 impl PacketCounters {
     /// Only the connection's task may call this: with one writer, counting needs no atomic addition.
+    #[inline]
     pub fn add_packet(&self, bytes: usize, is_publish: bool) {
         let add = |counter: &AtomicU64, n: u64| counter.store(counter.load(Ordering::Relaxed) + n, Ordering::Relaxed);
         add(&self.messages, u64::from(is_publish));

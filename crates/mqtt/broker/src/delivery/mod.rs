@@ -167,6 +167,7 @@ impl LocalDelivery {
     /// Queues a message once for each matching local session that `recipients` selects, and records slow subscribers in
     /// `backpressure`. If the chosen member of a shared subscription cannot accept the message, other local members are
     /// tried. If none can, the result lists that subscription, or at QoS 0 the message is dropped for it.
+    #[inline]
     pub(crate) fn deliver(
         &self,
         message: &Arc<Message>,
@@ -183,6 +184,7 @@ impl LocalDelivery {
         )
     }
 
+    #[inline]
     fn deliver_matches(
         &self,
         message: &Arc<Message>,
@@ -318,6 +320,7 @@ impl LocalDelivery {
 
     /// Offers `check` the conditions that must be known before a message is routed; see
     /// [`Subscriptions::check_shared_conditions`]. Returns false if one of them was postponed.
+    #[inline]
     pub(crate) fn can_route(&self, topic: &str, check: &dyn ConditionCheck) -> bool {
         self.subscriptions.check_shared_conditions(topic, check);
         !check.is_incomplete()
@@ -514,6 +517,7 @@ impl LocalDelivery {
 
     /// Returns a future that delays a publish's acknowledgement for congested local sessions, or `None` if there are
     /// none.
+    #[inline]
     pub(crate) fn backpressure_wait(&self, backpressure: Backpressure) -> Option<BackpressureWait> {
         if backpressure.is_uncongested() {
             return None;

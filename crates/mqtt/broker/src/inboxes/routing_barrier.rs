@@ -31,6 +31,7 @@ impl RoutingBarrier {
         RoutingBarrier([const { Counter(AtomicUsize::new(0)) }; COUNTERS])
     }
 
+    #[inline]
     pub(crate) fn enter(&self) -> RoutingGuard<'_> {
         let counter = &self.0[OWN_COUNTER.with(|own| *own)].0;
         counter.fetch_add(1, SeqCst);

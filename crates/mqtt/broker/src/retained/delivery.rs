@@ -9,26 +9,29 @@
 //! policy denies it.
 
 use crate::{
-    client_session::{SessionClosed, retained_order::RetainedOfferResult, unsent_retained::PendingRead},
+    batch,
+    client_session::{SessionClosed, retained_order::RetainedOfferResult},
     conditions::if_complete,
     connection::Connection,
     metrics::DropReason,
     order_timeouts::OrderWait,
-    retained::{Retained, candidates::Candidates, in_flight::LIVE_DELIVERY_WINDOW},
+    retained::{
+        Retained,
+        candidates::Candidates,
+        request::{MessageWithAge, RetainedRequest},
+    },
 };
-use rollcall_contracts::{MessageFields, RetainedPage, RetainedPosition};
+use rollcall_contracts::{MessageFields, RetainedPage};
 use rollcall_routing::ConditionCheck as _;
 use rollcall_session::Delivery;
-use rollcall_types::{BootTime, Message, QoS};
+use rollcall_types::{Message, QoS};
 use std::{
-    collections::{BTreeSet, HashMap, VecDeque},
+    collections::{HashMap, VecDeque},
     future::pending,
-    num::NonZeroU32,
     sync::Arc,
     time::Duration,
 };
 use tokio::{
-    sync::OwnedSemaphorePermit,
     task::JoinSet,
     time::{Instant, sleep, sleep_until, timeout},
 };
@@ -45,16 +48,9 @@ const HOLD_BACK_TIMEOUT: Duration = Duration::from_millis(1000);
 /// the longest-waiting session stops holding them back.
 const HELD_BACK_SESSIONS_MAX: usize = 262_144;
 const PAGE_READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delivery of a subscription's retained messages is abandoned if it does not advance for this long.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a subscription waits for live messages that precede stored ones. It covers the fence of a failed node.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time allowed between the commit of a retained message and its routing to subscribers. A message that was stored
-/// up to this long before a subscription was made may still reach it through normal routing.
-const ROUTING_ALLOWANCE: Duration = Duration::from_millis(20);
-/// Initial delay before retained messages are read again after a failed read or a full client queue. It doubles until
-/// the delivery advances.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// The longest delay before retained messages are read again.
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(640);
 
 pub(crate) enum SchedulerCommand {
@@ -63,39 +59,6 @@ pub(crate) enum SchedulerCommand {
     /// Starts the timeout that limits how long a session holds back newly published messages behind its retained ones.
     HeldBack(Arc<Connection>),
 }
-
-/// A subscription that is waiting for its retained messages.
-pub(crate) struct RetainedRequest {
-    pub(super) connection: Arc<Connection>,
-    pub(super) filter: String,
-    qos: QoS,
-    subscription_id: Option<NonZeroU32>,
-    /// The position at which the next page starts.
-    pub(super) next: RetainedPosition,
-    candidates: Candidates,
-    /// False until the request has its first turn.
-    has_started: bool,
-    /// The number of the SUBSCRIBE, after which live messages supersede retained ones.
-    subscribe_number: u64,
-    created_at: Instant,
-    /// When this request started to wait for a retained message that may also reach the subscriber through normal
-    /// routing.
-    awaiting_live_since: Option<Instant>,
-    /// When a stored message first had to wait for its predecessors.
-    first_delayed_at: Option<Instant>,
-    /// True if the latest page had to wait for an earlier message.
-    is_delayed: bool,
-    /// The last time at which the client was sent a message or an empty page was read. Initially the time of the
-    /// SUBACK.
-    last_progress_at: Instant,
-    retry_delay: Duration,
-    /// Delays the client's later requests.
-    pending_read: Option<PendingRead>,
-    _permit: OwnedSemaphorePermit,
-}
-
-/// A stored message, and the time since it was stored. The store reports that age only for very recent messages.
-type MessageWithAge = (Arc<Message>, Option<Duration>);
 
 /// The scheduler's next action after an attempt to read and queue one page.
 enum PageOutcome {
@@ -168,6 +131,11 @@ impl Retained {
             match self.prepare_first_read(&mut request) {
                 Some(last_started_round) => {
                     scheduler.delayed.spawn(self.clone().wait_for_peer_commits(last_started_round, request))
+                }
+                // Further pages are read on the connection's thread, which then finds them in its core's cache.
+                None if request.next.within.is_some() => {
+                    let runtime = request.runtime.clone();
+                    scheduler.reading.spawn_on(self.clone().serve_page(request), &runtime)
                 }
                 None => scheduler.reading.spawn(self.clone().serve_page(request)),
             };
@@ -366,12 +334,12 @@ impl Retained {
         }
 
         // Queue the messages in order. Consecutive messages for a persistent session's inbox are copied as one batch,
-        // and the others go to the session's memory queue one by one.
+        // and so are those for the session's memory queue.
         let session = request.connection.session.clone();
         let granted_qos = request.qos;
         let uses_inbox = |message: &Message| session.reads_from_inbox(granted_qos.min(message.qos));
         let mut done_count = 0;
-        while let Some((message, age)) = messages.get(done_count) {
+        while done_count < messages.len() {
             // The page may hold messages that were published after the subscription ended.
             if self.is_cancelled(&request) {
                 request.advance_past(&messages[..done_count]);
@@ -382,7 +350,8 @@ impl Retained {
             let handled = if inbox_batch_len > 0 {
                 request.copy_to_inbox(&messages[done_count..done_count + inbox_batch_len]).await
             } else {
-                self.queue_message(&mut request, message, *age).map(usize::from) // True counts as one message.
+                let run = messages[done_count..].iter().take_while(|(message, _)| !uses_inbox(message));
+                self.delivery.in_batch(|_| self.queue_messages(&mut request, run))
             };
 
             match handled {
@@ -396,10 +365,11 @@ impl Retained {
                         PageOutcome::RetryLater(request)
                     };
                 }
-                Ok(handled_count) => {
+                Ok(handled_count) if inbox_batch_len > 0 => {
                     request.record_progress();
                     done_count += handled_count;
                 }
+                Ok(handled_count) => done_count += handled_count,
                 Err(SessionClosed) => {
                     request.advance_past(&messages[..done_count]);
                     return self.pause_or_finish(request);
@@ -441,14 +411,10 @@ impl Retained {
 
         // Only a recently stored message, which has an age, can have an earlier message in flight. A topic is
         // superseded if the client already gets a live message on it.
-        let mut recent_topics = BTreeSet::new();
-        for (message, age) in messages {
-            if age.is_some() && !session.is_superseded(&message.topic) {
-                recent_topics.insert(message.topic.as_str());
-            }
-        }
-
-        if recent_topics.is_empty() {
+        let recent = messages.iter().filter(|(_, age)| age.is_some());
+        let recent_topics = Vec::from_iter(recent.map(|(message, _)| message.topic.as_str()));
+        let is_wanted = |topic: &str| !session.is_superseded(topic);
+        if !recent_topics.iter().any(|topic| is_wanted(topic)) {
             return None;
         }
 
@@ -461,14 +427,39 @@ impl Retained {
             return None;
         }
 
-        let mut delayed_topics = Box::pin(self.in_flight.delayed(recent_topics)).await;
+        let mut delayed_topics = Box::pin(self.in_flight.delayed(recent_topics, is_wanted)).await;
 
         // A live message may have superseded a topic during the await.
-        delayed_topics.retain(|topic| !session.is_superseded(topic));
+        delayed_topics.retain(|topic| is_wanted(topic));
         let index = messages.iter().position(|(message, _)| delayed_topics.contains(message.topic.as_str()))?;
         request.first_delayed_at.get_or_insert_with(Instant::now);
         request.is_delayed = true;
         Some(index)
+    }
+
+    /// Offers messages to the session's memory queue until one must wait, and returns how many are handled.
+    fn queue_messages<'a>(
+        &self,
+        request: &mut RetainedRequest,
+        messages: impl Iterator<Item = &'a MessageWithAge>,
+    ) -> Result<usize, SessionClosed> {
+        if !self.has_queue_capacity(request) {
+            return Ok(0);
+        }
+
+        let mut handled_count = 0;
+        for (message, age) in messages {
+            match self.queue_message(request, message, *age) {
+                Ok(true) => handled_count += 1,
+                Err(closed) if handled_count == 0 => return Err(closed),
+                Ok(false) | Err(_) => break,
+            }
+
+            request.record_progress();
+            request.has_queued = true;
+        }
+
+        Ok(handled_count)
     }
 
     /// Offers one retained message to the session's memory queue. Returns true if the message is handled, that is,
@@ -480,22 +471,17 @@ impl Retained {
         message: &Arc<Message>,
         age: Option<Duration>,
     ) -> Result<bool, SessionClosed> {
-        if !self.has_queue_capacity(request) {
+        if self.lacks_memory_for(&request.connection) {
             return Ok(false);
         }
 
         // A recently stored message may also reach the client live, and must not be sent twice.
-        if let Some(age) = age {
-            if request.connection.session.is_superseded(&message.topic) {
-                return Ok(true);
-            }
-            if request.should_await_live(age) {
-                return Ok(false);
-            }
+        if age.is_some_and(|age| request.should_await_live(age)) {
+            return Ok(request.connection.session.is_superseded(&message.topic));
         }
 
         let qos = request.qos.min(message.qos);
-        let now = self.lease.now();
+        let now = batch::now(&*self.lease);
 
         // A QoS 0 message that exceeds the rate limit is dropped, which counts as handled.
         if !self.delivery.charge_delivery(qos) {
@@ -558,7 +544,11 @@ impl Retained {
     pub(crate) fn has_queue_capacity(&self, request: &RetainedRequest) -> bool {
         let session = &request.connection.session;
         session.has_capacity_for_retained(self.session_limits.memory_queue(&session.username))
-            && !(session.is_memory_charged() && self.delivery.is_memory_full())
+            && !self.lacks_memory_for(&request.connection)
+    }
+
+    fn lacks_memory_for(&self, connection: &Connection) -> bool {
+        connection.session.is_memory_charged() && self.delivery.is_memory_full()
     }
 
     fn retry_or_abandon(&self, request: Box<RetainedRequest>) -> PageOutcome {
@@ -572,79 +562,17 @@ impl Retained {
     /// Waits with exponential backoff until the queue has capacity, or the request is cancelled or has stalled.
     async fn back_off(self: Arc<Self>, mut request: Box<RetainedRequest>) -> Box<RetainedRequest> {
         loop {
-            sleep(request.retry_delay).await;
+            if std::mem::take(&mut request.has_queued) {
+                let _ = timeout(request.retry_delay, request.connection.session.until_retained_sent()).await;
+            } else {
+                sleep(request.retry_delay).await;
+            }
+
             request.retry_delay = (2 * request.retry_delay).min(RETRY_DELAY_MAX);
             if self.has_queue_capacity(&request) || self.is_cancelled(&request) || request.has_stalled() {
                 return request;
             }
         }
-    }
-}
-
-impl RetainedRequest {
-    pub(crate) fn new(
-        connection: Arc<Connection>,
-        permit: OwnedSemaphorePermit,
-        filter: String,
-        qos: QoS,
-        subscription_id: Option<NonZeroU32>,
-        next: RetainedPosition,
-        now: BootTime,
-    ) -> Self {
-        RetainedRequest {
-            subscribe_number: connection.session.latest_subscribe(),
-            pending_read: Some(PendingRead::begin(&connection.session, now)),
-            connection,
-            filter,
-            qos,
-            subscription_id,
-            next,
-            candidates: Candidates::NotProbed,
-            has_started: false,
-            created_at: Instant::now(),
-            awaiting_live_since: None,
-            first_delayed_at: None,
-            is_delayed: false,
-            last_progress_at: Instant::now(),
-            retry_delay: RETRY_DELAY,
-            _permit: permit,
-        }
-    }
-
-    fn advance_past(&mut self, done: &[MessageWithAge]) {
-        if let Some((last, _)) = done.last() {
-            self.next = RetainedPosition::after_topic(self.next.partition, &last.topic);
-        }
-    }
-
-    fn record_progress(&mut self) {
-        self.last_progress_at = Instant::now();
-        self.retry_delay = RETRY_DELAY;
-        self.awaiting_live_since = None;
-    }
-
-    /// Returns true if a retained message of this age may still reach the subscriber through normal routing, so that it
-    /// must be checked again later. A publish is routed and acknowledged shortly after the message is stored.
-    ///
-    /// This also updates the request: it records when the wait began, and resets the retry delay while the wait lasts.
-    pub(super) fn should_await_live(&mut self, age: Duration) -> bool {
-        // A message can arrive live only if it is recent, and was stored after the SUBSCRIBE or just before it.
-        let may_arrive_live = age < LIVE_DELIVERY_WINDOW && age <= self.created_at.elapsed() + ROUTING_ALLOWANCE;
-
-        // A topic that is published to continuously always has a recent message, so the total wait is limited too.
-        let must_wait = may_arrive_live
-            && self.awaiting_live_since.get_or_insert_with(Instant::now).elapsed() < LIVE_DELIVERY_WINDOW;
-
-        // The live message is expected soon, so reset the backoff.
-        if must_wait {
-            self.retry_delay = RETRY_DELAY;
-        }
-
-        must_wait
-    }
-
-    fn has_stalled(&self) -> bool {
-        self.last_progress_at.elapsed() >= STALL_TIMEOUT
     }
 }
 

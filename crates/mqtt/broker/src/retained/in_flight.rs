@@ -84,11 +84,15 @@ impl InFlight {
         Arc::new(InFlightGuard { all: self.clone(), key })
     }
 
-    /// Call it after a read. Returns those of `topics` on which an older message may still follow the one that was read.
-    pub(super) async fn delayed<'a>(&self, mut topics: BTreeSet<&'a str>) -> BTreeSet<&'a str> {
+    /// Call it after a read. Returns the wanted topics on which an older message may still follow the one that was read.
+    pub(super) async fn delayed<'a>(
+        &self,
+        mut topics: Vec<&'a str>,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> BTreeSet<&'a str> {
         // First ask all nodes, without waiting, which topics have a replaced message in flight.
         let busy_topics = self.checks.after(self.checks.latest(), self.flush_cluster(false)).await;
-        topics.retain(|topic| busy_topics.contains(topic));
+        topics.retain(|topic| busy_topics.contains(topic) && is_wanted(topic));
 
         // If one of `topics` is busy and all nodes have replied, ask again. This time each node waits briefly for its
         // messages to be delivered.
@@ -97,7 +101,7 @@ impl InFlight {
             topics.retain(|topic| delayed.contains(topic));
         }
 
-        topics
+        BTreeSet::from_iter(topics)
     }
 
     async fn flush_cluster(&self, waits: bool) -> DelayedTopics {
@@ -170,9 +174,9 @@ mod tests {
     async fn only_a_topic_with_a_replaced_message_in_flight_is_delayed() {
         let in_flight = InFlight::new(PeerClient { links: None });
         let _messages = ["burst", "single", "burst"].map(|topic| in_flight.track(topic));
-        assert_eq!(in_flight.delayed(["burst", "single"].into()).await, ["burst"].into());
+        assert_eq!(in_flight.delayed(vec!["burst", "single"], |_| true).await, ["burst"].into());
         let start = tokio::time::Instant::now();
-        assert!(in_flight.delayed(["single"].into()).await.is_empty());
+        assert!(in_flight.delayed(vec!["single"], |_| true).await.is_empty());
         assert_eq!(start.elapsed(), Duration::ZERO);
     }
 
@@ -186,7 +190,7 @@ mod tests {
             in_flight.track("stream")
         };
 
-        let (delayed, _third) = tokio::join!(in_flight.delayed(["stream"].into()), advance);
+        let (delayed, _third) = tokio::join!(in_flight.delayed(vec!["stream"], |_| true), advance);
         assert!(!delayed.contains("stream"));
     }
 }

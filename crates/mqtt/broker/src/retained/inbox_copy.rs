@@ -1,6 +1,6 @@
 //! Copies retained QoS 1 and 2 messages into the inbox of a persistent session, through its group's log.
 
-use crate::{client_session::SessionClosed, retained::delivery::RetainedRequest};
+use crate::{client_session::SessionClosed, retained::request::RetainedRequest};
 use rollcall_inbox::{Operation, Outcome};
 use rollcall_types::Message;
 use std::{sync::Arc, time::Duration};

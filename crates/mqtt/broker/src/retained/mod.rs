@@ -8,6 +8,7 @@ pub(crate) mod delivery;
 pub(crate) mod in_flight;
 pub(crate) mod inbox_copy;
 mod peer_flush;
+pub(crate) mod request;
 
 use crate::{
     conditions::ConditionEvaluator,
@@ -18,9 +19,10 @@ use crate::{
     resources::Resources,
     retained::{
         candidates::Candidates,
-        delivery::{READ_CONCURRENCY, RetainedRequest, SchedulerCommand},
+        delivery::{READ_CONCURRENCY, SchedulerCommand},
         in_flight::InFlight,
         peer_flush::PeerFlush,
+        request::RetainedRequest,
     },
     session_limits::SessionLimits,
     subscriptions::Subscriptions,
@@ -217,11 +219,19 @@ impl Retained {
         // filter in `retained_copies`, unless it found that no stored message matches.
         let may_have_match = match &connection.session.inbox {
             Some(link) if qos > QoS::AtMostOnce => link.retained_copies.lock().contains_key(&filter),
-            _ => true,
+            _ => !self.has_no_match_now(connection, &filter),
         };
         if may_have_match {
             self.enqueue_request(connection, filter, qos, subscription_id, RetainedPosition::default());
         }
+    }
+
+    /// Returns true if it is certain without a wait that a new subscription gets no stored message. A suspended one
+    /// reads the store only when it resumes.
+    fn has_no_match_now(&self, connection: &Connection, filter: &str) -> bool {
+        self.peer_flush.prepare(filter).is_none()
+            && self.store.as_ref().is_some_and(|store| store.has_no_match_now(filter))
+            && self.subscriptions.is_active(&connection.session, filter)
     }
 
     /// Passes a subscription's request to the scheduler, and holds back the session's live messages until it is served.
@@ -238,7 +248,8 @@ impl Retained {
             return;
         }
 
-        self.add_hold(connection);
+        connection.session.hold_back();
+        self.start_hold_timeout(connection);
 
         let permit = self.permits.clone().try_acquire_owned().ok();
         let now = self.lease.now();
@@ -259,12 +270,19 @@ impl Retained {
     /// Holds back newly published messages for the session until [`Retained::release_live_messages`], so that a new
     /// subscription receives its retained messages first. A short timeout releases them in any case.
     pub fn hold_live_messages(&self, connection: &Arc<Connection>) {
-        connection.session.count_subscribe();
-        self.add_hold(connection);
+        self.hold_without_timeout(connection);
+        self.start_hold_timeout(connection);
     }
 
-    fn add_hold(&self, connection: &Arc<Connection>) {
-        if connection.session.hold_back()
+    /// The first half of [`Self::hold_live_messages`]. Release the messages or start the timeout before any wait.
+    pub fn hold_without_timeout(&self, connection: &Connection) {
+        connection.session.count_subscribe();
+        connection.session.hold_back();
+    }
+
+    /// The second half of [`Self::hold_live_messages`]. Does nothing if the timeout is running.
+    pub fn start_hold_timeout(&self, connection: &Arc<Connection>) {
+        if connection.session.start_hold_timeout()
             && self.command_sender.try_send(SchedulerCommand::HeldBack(connection.clone())).is_err()
         {
             // The task that enforces the timeout did not receive the command, so release the held-back messages now.

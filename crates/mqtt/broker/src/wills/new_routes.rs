@@ -40,6 +40,8 @@ pub(crate) struct NewRoutes {
 struct Pending {
     last_number: u64,
     filters: SubscriptionTable<u64, ()>,
+    /// The filters that enter that table with the next will. Most SUBSCRIBEs end before one.
+    unindexed: BTreeMap<u64, Arc<[String]>>,
     wills: BTreeMap<u64, Vec<InFlightGuard>>,
 }
 
@@ -47,7 +49,7 @@ struct Pending {
 pub(crate) struct PendingRoutes {
     owner: Arc<NewRoutes>,
     number: u64,
-    filters: Vec<String>,
+    filters: Arc<[String]>,
     /// Set if one of the filters is new in the session's inbox group.
     group: Option<InboxGroup>,
     /// Set once the filters are announced ahead of their subscriptions.
@@ -70,13 +72,25 @@ impl NewRoutes {
             in_flight: in_flight.clone(),
             feed_catch_up: feed_catch_up.clone(),
             inbox_catch_up: InboxCatchUp::new(resources, inboxes),
-            pending: Mutex::new(Pending { last_number: 0, filters, wills: BTreeMap::new() }),
+            pending: Mutex::new(Pending {
+                last_number: 0,
+                filters,
+                unindexed: BTreeMap::new(),
+                wills: BTreeMap::new(),
+            }),
         })
     }
 
     pub(super) fn record_will(&self, client_id: &ClientId, topic: &str) {
         self.inbox_catch_up.outdate_lookups();
-        let Pending { filters, wills, .. } = &mut *self.pending.lock();
+
+        let Pending { filters, unindexed, wills, .. } = &mut *self.pending.lock();
+        while let Some((number, new_filters)) = unindexed.pop_first() {
+            for filter in new_filters.iter() {
+                filters.add(number, filter, ());
+            }
+        }
+
         filters.for_each_match(topic, |number, ()| {
             wills.entry(*number).or_default().push(self.in_flight.begin(client_id))
         });
@@ -117,12 +131,12 @@ impl NewRoutes {
             return None;
         }
 
+        let filters = Arc::<[String]>::from(filters);
         let mut pending = self.pending.lock();
         pending.last_number += 1;
         let number = pending.last_number;
-        for filter in &filters {
-            pending.filters.add(number, filter, ());
-        }
+        pending.unindexed.insert(number, filters.clone());
+
         Some(PendingRoutes { owner: self.clone(), number, filters, group, announcer: None })
     }
 
@@ -200,7 +214,9 @@ impl Drop for PendingRoutes {
             self.filters.iter().for_each(|filter| routes.route_removed(filter, *qos_0_only));
         }
         let mut pending = self.owner.pending.lock();
-        pending.filters.remove_all(&self.number);
-        pending.wills.remove(&self.number);
+        if pending.unindexed.remove(&self.number).is_none() {
+            pending.filters.remove_all(&self.number);
+            pending.wills.remove(&self.number);
+        }
     }
 }

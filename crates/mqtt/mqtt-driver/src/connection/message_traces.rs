@@ -14,6 +14,11 @@ type MessageIds = BTreeMap<NonZeroU16, MessageId>;
 pub(crate) struct TracedInFlight(Option<Box<MessageIds>>);
 
 impl TracedInFlight {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
     #[inline(always)]
     pub(crate) fn on_publish(
         &mut self,

@@ -30,6 +30,7 @@ use crate::{
     connection::{
         acknowledgements::DeferredAcks,
         authentication::Authentication,
+        budget::Budget,
         message_traces::TracedInFlight,
         packet_trace::PacketTracer,
         pending_step::{LiveMessageHold, PendingStep},
@@ -57,6 +58,8 @@ use std::{future::poll_fn, sync::Arc};
 
 /// MQTT 5 reason codes from this value on are failures.
 const FAILURE_CODE_MIN: u8 = 0x80;
+/// Publishers wait for the lock meanwhile.
+const ACKNOWLEDGEMENTS_PER_LOCK: usize = 32;
 
 /// Owns the state of one connection. The field order is the drop order: the socket, then the claim, then the entry in
 /// the count of open sockets.
@@ -229,18 +232,46 @@ impl<T: Transport> Engine<T> {
 
         // Keep holding back newly published messages while the subscription is announced to other nodes. Retained
         // messages must be sent first, and they are requested only when the SUBACK is sent.
-        if !matches!(self.pending_step.as_deref(), Some(PendingStep::Subscribe { .. } | PendingStep::Responses(_))) {
-            self.live_message_hold = None;
+        if let Some(hold) = &self.live_message_hold {
+            match self.pending_step.as_deref() {
+                Some(PendingStep::Subscribe { .. } | PendingStep::Responses(_)) => hold.start_timeout(),
+                _ => self.live_message_hold = None,
+            }
         }
 
         step
     }
 
-    /// Passes the event to the state machine and executes its effects in order. An effect may produce another event,
-    /// which is handled before the next effect.
-    fn execute_effects(&mut self, event: Event, now: BootTime) -> Step {
-        let mut effects = self.handle(event, now);
+    /// Handles the acknowledgements at the start of the read buffer under one lock of the session, and counts them.
+    fn step_through_acknowledgements(&mut self, budget: &mut Budget, now: BootTime) -> Step {
+        let is_traced = !self.traced_in_flight.is_empty() || self.broker.packet_traces.is_active();
+        let Some(connection) = self.transport.connection().filter(|_| !is_traced) else { return Step::Wait };
 
+        let mut effects = Effects::new();
+        connection.with_session(|mut mqtt_session| {
+            self.transport.take_acknowledgements(ACKNOWLEDGEMENTS_PER_LOCK, |packet| {
+                let event = Event::Packet(packet);
+                budget.count_event(Some(&event));
+
+                let more = self.session.handle(event, mqtt_session.as_deref_mut(), now);
+                if !more.is_empty() {
+                    effects.extend(more);
+                }
+            });
+        });
+
+        self.execute(effects, now)
+    }
+
+    /// Passes the event to the state machine and executes its effects.
+    fn execute_effects(&mut self, event: Event, now: BootTime) -> Step {
+        let effects = self.handle(event, now);
+        self.execute(effects, now)
+    }
+
+    /// Executes effects in order. An effect may produce another event, which is handled before the next effect.
+    #[inline(always)]
+    fn execute(&mut self, mut effects: Effects, now: BootTime) -> Step {
         // Popping from the reversed list keeps the order, and copies less than an iterator does.
         effects.reverse();
         while let Some(effect) = effects.pop() {

@@ -89,8 +89,13 @@ pub(crate) struct LiveMessageHold {
 
 impl LiveMessageHold {
     pub(crate) fn new(broker: &Arc<Broker>, connection: &Arc<Connection>) -> Self {
-        broker.retained.hold_live_messages(connection);
+        broker.retained.hold_without_timeout(connection);
         LiveMessageHold { broker: broker.clone(), connection: connection.clone() }
+    }
+
+    /// Call it before the connection waits. Most SUBSCRIBEs are complete by then.
+    pub(crate) fn start_timeout(&self) {
+        self.broker.retained.start_hold_timeout(&self.connection);
     }
 }
 

@@ -129,7 +129,7 @@ impl<T: Transport> Engine<T> {
         let mut receive_budget = Budget::default();
 
         // Polling the session for outgoing packets takes its lock. That is skipped between consecutive PUBLISH packets,
-        // PUBACK packets and publish outcomes, unless there is something new to send.
+        // acknowledgements and publish outcomes, unless there is something new to send.
         let mut skip_sending = false;
         let mut has_received_packet = false;
         while !receive_budget.is_spent() && !batch.is_full() {
@@ -157,11 +157,21 @@ impl<T: Transport> Engine<T> {
 
             receive_budget.count_event(event.as_ref());
             has_received_packet |= matches!(event, Some(Event::Packet(_)));
-            skip_sending =
-                matches!(event, Some(Event::Packet(Packet::Publish(_) | Packet::PubAck(_)) | Event::Published { .. }));
+            let is_acknowledgement = matches!(&event, Some(Event::Packet(packet)) if packet.is_acknowledgement());
+            skip_sending = is_acknowledgement
+                || matches!(event, Some(Event::Packet(Packet::Publish(_)) | Event::Published { .. }));
 
             if let Some(event) = event
                 && let step @ (Step::Admit(_) | Step::End(_)) = self.step(event, batch.now())
+            {
+                return BatchEnd::Next(step);
+            }
+
+            // Acknowledgements come in runs. Unless the connection is paused, nothing precedes the rest of this one.
+            if is_acknowledgement
+                && self.read_ahead.is_none()
+                && self.transport.has_buffered_input()
+                && let step @ Step::End(_) = self.step_through_acknowledgements(&mut receive_budget, batch.now())
             {
                 return BatchEnd::Next(step);
             }

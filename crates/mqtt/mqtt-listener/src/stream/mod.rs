@@ -98,6 +98,11 @@ impl Transport for ClientStream {
     }
 
     #[inline]
+    fn take_acknowledgements(&self, max: usize, visit: impl FnMut(Packet)) {
+        self.outbound.io.with_read_dst(|buf| self.outbound.wire.take_acknowledgements(buf, max, visit));
+    }
+
+    #[inline]
     fn has_buffered_input(&self) -> bool {
         self.outbound.io.read_dst_size() > 0
     }

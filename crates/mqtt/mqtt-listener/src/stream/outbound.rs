@@ -70,6 +70,7 @@ impl Outbound {
 
     /// Returns true if more than `max` bytes of responses (packets other than PUBLISH) are unsent. No PUBLISH is
     /// written under backpressure, so all unsent bytes beyond the last PUBLISH count as responses.
+    #[inline]
     pub(crate) fn unsent_responses_exceed(&self, max: usize) -> bool {
         if !self.io.is_wr_backpressure() || !self.io.is_active() {
             self.last_publish_bytes.set(0);
@@ -80,6 +81,8 @@ impl Outbound {
 
     /// Passes the encoded packets to the transport. Call it before the connection's task waits.
     pub(crate) fn flush(&mut self) {
+        self.wire.report_traffic();
+
         let (batch, output) = self.batch_and_output();
         batch.flush(output);
     }
@@ -172,6 +175,7 @@ impl Outbound {
     }
 
     /// Appends a packet, unless it exceeds the client's Maximum Packet Size.
+    #[inline]
     fn append(&mut self, outgoing: &Outgoing, packet: &[u8]) -> Result<(), PacketTooLarge> {
         if !self.fits(packet.len()) {
             return Err(PacketTooLarge);

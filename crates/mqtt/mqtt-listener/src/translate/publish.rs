@@ -30,6 +30,7 @@ const LENGTH_PREFIX_BYTES: usize = 2;
 
 /// Writes the packet up to its payload. Returns false and writes nothing if the packet exceeds the size limit of the
 /// client or of MQTT. `max` is the client's Maximum Packet Size; 0 means no limit.
+#[inline]
 pub(crate) fn write_header(publish: &OutgoingPublish, protocol: Protocol, max: u32, buf: &mut Vec<u8>) -> bool {
     let message = &publish.delivery.message;
     let topic = match publish.alias {

@@ -1,24 +1,18 @@
 //! Converts MQTT 3.1 and 3.1.1 packets from and to the types of ntex-mqtt.
 
 use super::{qos, wire_qos};
-use ntex::util::Bytes;
 use ntex_mqtt::v3::codec::{
-    Connect as WireConnect, ConnectAck, ConnectAckReason, Decoded, Encoded, Packet as WirePacket,
-    Publish as WirePublish, SubscribeReturnCode,
+    Connect as WireConnect, ConnectAck, ConnectAckReason, Decoded, Encoded, Packet as WirePacket, SubscribeReturnCode,
 };
 use rollcall_session::{
-    Connect, Outgoing, Packet, Password, Publish, RequestedSubscription, RetainHandling, Subscribe, SubscribeResult,
+    Connect, Outgoing, Packet, Password, RequestedSubscription, RetainHandling, Subscribe, SubscribeResult,
 };
 use rollcall_types::{Message, MessageProperties, Protocol, Will};
-use std::sync::Arc;
 
-/// Converts a decoded packet. Returns `None` for a partial PUBLISH payload, which cannot occur because only complete
-/// packets are decoded.
-#[inline]
+/// Converts a decoded packet other than PUBLISH.
 pub(crate) fn packet(decoded: Decoded, protocol: Protocol) -> Option<Packet> {
     Some(match decoded {
-        Decoded::Publish(publish, payload, _) => Packet::Publish(self::publish(&publish, &payload)),
-        Decoded::PayloadChunk(..) => return None,
+        Decoded::Publish(..) | Decoded::PayloadChunk(..) => return None,
         Decoded::Packet(packet, _) => match packet {
             WirePacket::Connect(connect) => Packet::Connect(Box::new(self::connect(*connect, protocol))),
             WirePacket::PublishAck { packet_id } => Packet::PubAck(packet_id),
@@ -81,23 +75,6 @@ fn connect(connect: WireConnect, protocol: Protocol) -> Connect {
         authentication_method: None,
         authentication_data: Vec::new(),
         user_properties: Vec::new(),
-    }
-}
-
-#[inline]
-fn publish(publish: &WirePublish, payload: &Bytes) -> Publish {
-    Publish {
-        message: Arc::new(Message {
-            topic: publish.topic.as_str().to_owned(),
-            payload: payload.to_vec(),
-            qos: qos(publish.qos),
-            retain: publish.retain,
-            properties: MessageProperties::default(),
-        }),
-        packet_id: publish.packet_id,
-        dup: publish.dup,
-        topic_alias: None,
-        has_subscription_id: false,
     }
 }
 

@@ -4,24 +4,21 @@ use super::qos;
 use ntex::util::{ByteString, Bytes};
 use ntex_mqtt::v5::codec::{
     Auth as WireAuth, AuthReasonCode, Connect as WireConnect, ConnectAck, ConnectAckReason, Decoded, Disconnect,
-    DisconnectReasonCode, Encoded, LastWill, Packet as WirePacket, Publish as WirePublish, PublishAck, PublishAck2,
-    PublishAck2Reason, PublishAckReason, RetainHandling as WireRetainHandling, Subscribe as WireSubscribe,
-    SubscribeAck, SubscribeAckReason, UnsubscribeAck, UnsubscribeAckReason,
+    DisconnectReasonCode, Encoded, LastWill, Packet as WirePacket, PublishAck, PublishAck2, PublishAck2Reason,
+    PublishAckReason, RetainHandling as WireRetainHandling, Subscribe as WireSubscribe, SubscribeAck,
+    SubscribeAckReason, UnsubscribeAck, UnsubscribeAckReason,
 };
 use rollcall_session::{
-    Auth, AuthPurpose, ConnAck, Connect, Outgoing, Packet, Password, Publish, ReasonCode, RequestedSubscription,
-    RetainHandling, Subscribe, SubscribeResult, UnsubscribeResult,
+    Auth, AuthPurpose, ConnAck, Connect, Outgoing, Packet, Password, ReasonCode, RequestedSubscription, RetainHandling,
+    Subscribe, SubscribeResult, UnsubscribeResult,
 };
 use rollcall_types::{Message, MessageProperties, Protocol, QoS, Will};
-use std::{num::NonZeroU16, sync::Arc};
+use std::num::NonZeroU16;
 
-/// Converts a decoded packet. Returns `None` for a partial PUBLISH payload, which cannot occur because only complete
-/// packets are decoded.
-#[inline]
+/// Converts a decoded packet other than PUBLISH.
 pub(crate) fn packet(decoded: Decoded) -> Option<Packet> {
     Some(match decoded {
-        Decoded::Publish(publish, payload, _) => Packet::Publish(self::publish(publish, &payload)),
-        Decoded::PayloadChunk(..) => return None,
+        Decoded::Publish(..) | Decoded::PayloadChunk(..) => return None,
         Decoded::Packet(packet, _) => match packet {
             WirePacket::Connect(connect) => Packet::Connect(Box::new(self::connect(*connect))),
             WirePacket::PublishAck(ack) if is_failure(ack.reason_code) => Packet::PubAckError(ack.packet_id),
@@ -104,31 +101,6 @@ fn will(will: LastWill) -> Will {
             },
         },
         delay_s: will.will_delay_interval_sec.unwrap_or(0),
-    }
-}
-
-#[inline]
-fn publish(publish: WirePublish, payload: &Bytes) -> Publish {
-    let properties = publish.properties;
-    Publish {
-        message: Arc::new(Message {
-            topic: publish.topic.as_str().to_owned(),
-            payload: payload.to_vec(),
-            qos: qos(publish.qos),
-            retain: publish.retain,
-            properties: MessageProperties {
-                utf8_payload: properties.is_utf8_payload,
-                expiry_s: properties.message_expiry_interval,
-                content_type: properties.content_type.map(|text| text.as_str().to_owned()),
-                response_topic: properties.response_topic.map(|topic| topic.as_str().to_owned()),
-                correlation_data: properties.correlation_data.map(|data| data.to_vec()),
-                user: string_pairs(properties.user_properties),
-            },
-        }),
-        packet_id: publish.packet_id,
-        dup: publish.dup,
-        topic_alias: properties.topic_alias.map(NonZeroU16::get),
-        has_subscription_id: !properties.subscription_ids.is_empty(),
     }
 }
 

@@ -31,7 +31,7 @@ const READ_BYTES: usize = 64 * 1024;
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
-    /// One read buffer for all sockets of a worker, so that idle sockets need none.
+    /// The buffer of a worker's reads that cannot go straight to ntex.
     pub(super) static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
@@ -146,6 +146,10 @@ impl Gate {
 
     pub(crate) fn close(&self) {
         self.closing.set(true);
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.closing.get()
     }
 
     /// Requests a graceful close, so that the final packet reaches the client.

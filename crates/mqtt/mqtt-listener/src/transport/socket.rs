@@ -8,7 +8,7 @@
 
 use crate::transport::gate::{Gate, LINGER_TIMEOUT, SCRATCH, SocketClosed};
 use ntex::io::{Handle, IoContext, IoStream, IoTaskStatus, Readiness};
-use ntex::util::{BytePages, Bytes};
+use ntex::util::{BytePages, Bytes, BytesMut};
 use rustix::net::{Shutdown, shutdown};
 use std::{
     cell::Cell,
@@ -155,14 +155,23 @@ impl Socket {
 
     /// Reads once. Returns `WouldBlock` if no bytes are available.
     fn read(&self, ctx: &IoContext) -> io::Result<IoTaskStatus> {
-        SCRATCH.with_borrow_mut(|scratch| {
-            let read = self.receive(scratch)?;
-            if read == 0 {
-                ctx.stop(None);
-                return Ok(IoTaskStatus::Stop);
-            }
-            Ok(self.gate.push_to_read_buffer(&scratch[..read], ctx))
-        })
+        let mut received = Ok(0);
+        let status = if self.gate.is_closing() {
+            received = SCRATCH.with_borrow_mut(|scratch| self.tcp.try_read(scratch));
+            IoTaskStatus::Io
+        } else {
+            ctx.with_read_buf(|buffer| {
+                received = self.receive(buffer);
+                if let Ok(bytes @ 1..) = received { Poll::Ready(Ok(bytes)) } else { Poll::Pending }
+            })
+        };
+
+        if received? == 0 {
+            ctx.stop(None);
+            return Ok(IoTaskStatus::Stop);
+        }
+
+        Ok(status)
     }
 
     /// Reads the remaining bytes after a failed write, ignoring the runtime's readiness state. A client that closes
@@ -181,12 +190,16 @@ impl Socket {
 
     /// Reads from the kernel. A short read means that the socket is empty, so readiness is cleared, as tokio's own
     /// streams do. This saves one system call per packet.
-    fn receive(&self, into: &mut [u8]) -> io::Result<usize> {
+    fn receive(&self, into: &mut BytesMut) -> io::Result<usize> {
         let mut received = None;
         let outcome = self.tcp.try_io(Interest::READABLE, || {
-            let bytes = rustix::io::read(&self.tcp, &mut *into)?;
+            let bytes = self.tcp.try_read_buf(into)?;
             received = Some(bytes);
-            let is_empty = 0 < bytes && bytes < into.len();
+            if bytes > 0 {
+                self.gate.record_read();
+            }
+
+            let is_empty = bytes > 0 && into.len() < into.capacity();
             if is_empty { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(bytes) }
         });
 

@@ -17,6 +17,10 @@ impl<'a> Cursor<'a> {
         self.0.is_empty()
     }
 
+    pub(crate) fn rest(self) -> &'a [u8] {
+        self.0
+    }
+
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], InvalidField> {
         let (taken, rest) = self.0.split_at_checked(len).ok_or(InvalidField)?;
         self.0 = rest;
@@ -36,6 +40,10 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    pub(crate) fn read_u32(&mut self) -> Result<u32, InvalidField> {
+        Ok(u32::from(self.read_u16()?) << 16 | u32::from(self.read_u16()?))
+    }
+
     /// Reads a binary or string field, which has a two-byte length prefix.
     pub(crate) fn binary(&mut self) -> Result<&'a [u8], InvalidField> {
         let len = self.read_u16()?;
@@ -43,6 +51,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads a string, which must be UTF-8 without U+0000 (MQTT-1.5.4-1, -2).
+    #[inline]
     pub(crate) fn text(&mut self) -> Result<&'a str, InvalidField> {
         let text = std::str::from_utf8(self.binary()?).map_err(|_| InvalidField)?;
         if text.as_bytes().contains(&0) { Err(InvalidField) } else { Ok(text) }

@@ -41,6 +41,11 @@ impl Frame {
         self.first_byte >> 4 == CONNECT >> 4
     }
 
+    #[inline]
+    pub(crate) fn is_publish(&self) -> bool {
+        self.first_byte >> 4 == PUBLISH >> 4
+    }
+
     /// Returns true if any of the low four bits of the first byte is set. For CONNECT, MQTT 3.1 ignores them and later
     /// versions reserve them.
     pub(crate) fn has_flags(&self) -> bool {
@@ -93,8 +98,7 @@ pub(crate) fn peek(src: &[u8], packet_bytes_max: u32) -> Result<Option<Frame>, F
 /// Describes the packet at the start of the buffer, which may be incomplete.
 pub(crate) fn packet_start(src: &[u8]) -> Option<PacketStart> {
     let frame = peek(src, u32::MAX).ok()??;
-    let is_publish = frame.first_byte >> 4 == PUBLISH >> 4;
-    let topic = if is_publish { src.get(frame.header_len..).and_then(topic_prefix) } else { None };
+    let topic = if frame.is_publish() { src.get(frame.header_len..).and_then(topic_prefix) } else { None };
     Some(PacketStart { bytes: frame.len(), topic })
 }
 

@@ -1,6 +1,7 @@
-//! Decodes bytes into packets with the ntex-mqtt codecs. Each frame is first buffered completely and validated more
-//! strictly than the codecs do. A publish therefore never arrives in chunks, and no length field points beyond its
-//! frame.
+//! Decodes bytes into packets. Each frame is first buffered completely, so no length field points beyond it.
+//!
+//! PUBLISH and short acknowledgements are decoded here. The ntex-mqtt codecs decode the other packets, after a stricter
+//! validation than their own.
 
 pub(crate) mod backlog;
 mod bridge;
@@ -8,8 +9,10 @@ mod connect_frame;
 mod cursor;
 mod frame;
 mod properties;
+mod publish;
 mod short_form;
 mod strict;
+mod traffic;
 mod violation;
 
 use connect_frame::ConnectFrame;
@@ -22,10 +25,17 @@ use ntex_mqtt::{v3, v5};
 use rollcall_broker::{Connection, TrafficCounters};
 use rollcall_session::{DecodeFault, Outgoing, Packet};
 use rollcall_types::Protocol;
+use short_form::ACKNOWLEDGEMENT_BYTES;
 pub(crate) use short_form::short_form;
 use std::{cell::Cell, sync::Arc};
+use traffic::PendingTraffic;
 
 use crate::translate;
+
+/// The buffer for an incomplete packet grows at once to this multiple of what has arrived, and not step by step.
+const GROWTH_FACTOR: usize = 8;
+/// ntex moves a buffer that has less space left than this.
+const SPARE_BYTES: usize = 16 * 1024;
 
 /// The codec of one connection. It detects the protocol version by peeking at the CONNECT.
 pub(crate) struct WireCodec {
@@ -37,7 +47,7 @@ pub(crate) struct WireCodec {
     sends_reason_strings: Cell<bool>,
     pub(crate) v3: v3::codec::Codec,
     pub(crate) v5: v5::codec::Codec,
-    traffic: Option<Arc<TrafficCounters>>,
+    traffic: Option<PendingTraffic>,
     /// Counts the packets that follow an accepted CONNECT.
     pub(crate) connection: Option<Arc<Connection>>,
 }
@@ -61,20 +71,54 @@ impl WireCodec {
     }
 
     pub(crate) fn with_traffic_counters(self, traffic: Arc<TrafficCounters>) -> Self {
-        WireCodec { traffic: Some(traffic), ..self }
+        WireCodec { traffic: Some(PendingTraffic::new(traffic)), ..self }
     }
 
     #[inline]
     pub(crate) fn count_sent(&self, packet: &Outgoing, bytes: usize) {
-        let Some(traffic) = &self.traffic else { return };
-        traffic.sent.add_packet(bytes);
-        if let Some(connection) = &self.connection {
-            connection.sent.add_packet(bytes, matches!(packet, Outgoing::Publish(_)));
+        let payload =
+            if let Outgoing::Publish(publish) = packet { Some(&publish.delivery.message.payload) } else { None };
+        if let Some(traffic) = &self.traffic {
+            traffic.sent.add(bytes, payload.map_or(0, Vec::len));
         }
 
-        if let Outgoing::Publish(publish) = packet {
-            traffic.sent.add_payload(publish.delivery.message.payload.len());
+        if let Some(connection) = &self.connection {
+            connection.sent.add_packet(bytes, payload.is_some());
         }
+    }
+
+    #[inline]
+    fn count_received(&self, packet: &Packet, bytes: usize) {
+        let payload = if let Packet::Publish(publish) = packet { Some(&publish.message.payload) } else { None };
+        if let Some(traffic) = &self.traffic {
+            traffic.received.add(bytes, payload.map_or(0, Vec::len));
+        }
+
+        if let Some(connection) = &self.connection {
+            connection.received.add_packet(bytes, payload.is_some());
+        }
+    }
+
+    /// Adds the packets since the last call to the node's counters.
+    #[inline]
+    pub(crate) fn report_traffic(&self) {
+        if let Some(traffic) = &self.traffic {
+            traffic.report();
+        }
+    }
+
+    /// Removes up to `max` short acknowledgements from the start of `src`, and passes them to `visit`.
+    #[inline]
+    pub(crate) fn take_acknowledgements(&self, src: &mut BytesMut, max: usize, mut visit: impl FnMut(Packet)) {
+        let (packets, _) = src.as_chunks::<ACKNOWLEDGEMENT_BYTES>();
+        let mut taken_bytes = 0;
+        for packet in packets.iter().take(max).map_while(|packet| short_form::decode_acknowledgement(packet)) {
+            self.count_received(&packet, ACKNOWLEDGEMENT_BYTES);
+            taken_bytes += ACKNOWLEDGEMENT_BYTES;
+            visit(packet);
+        }
+
+        src.advance_to(taken_bytes);
     }
 
     /// Returns the protocol version, or `None` before CONNECT.
@@ -132,7 +176,6 @@ impl WireCodec {
     }
 
     /// Decodes the MQTT 3 packet at the start of `src`. It is malformed unless the codec consumes exactly `frame`.
-    #[inline]
     fn decode_v3(&self, frame: &Frame, src: &mut BytesMut, protocol: Protocol) -> Result<Option<Packet>, DecodeFault> {
         let bytes_after_frame = src.len() - frame.len();
         let decoded = self.v3.decode(src).map_err(|_| self.malformed())?.ok_or_else(|| self.malformed())?;
@@ -140,7 +183,12 @@ impl WireCodec {
             return Err(self.malformed());
         }
         let packet = translate::v3::packet(decoded, protocol).ok_or_else(|| self.malformed())?;
-        Ok(Some(if self.is_bridge.get() { bridge::adapt(packet) } else { packet }))
+        Ok(Some(self.adapt(packet)))
+    }
+
+    #[inline]
+    fn adapt(&self, packet: Packet) -> Packet {
+        if self.is_bridge.get() && self.protocol.get() != Some(Protocol::V5) { bridge::adapt(packet) } else { packet }
     }
 
     /// Decodes the MQTT 5 packet at the start of `src`. It is malformed unless the codec consumes exactly `frame`.
@@ -172,15 +220,8 @@ impl Decoder for WireCodec {
     fn decode(&self, src: &mut BytesMut) -> Result<Option<Packet>, DecodeFault> {
         let buffered = src.len();
         let decoded = self.decode_packet(src);
-        if let (Some(traffic), Ok(Some(packet))) = (&self.traffic, &decoded) {
-            traffic.received.add_packet(buffered - src.len());
-            if let Some(connection) = &self.connection {
-                connection.received.add_packet(buffered - src.len(), matches!(packet, Packet::Publish(_)));
-            }
-
-            if let Packet::Publish(publish) = packet {
-                traffic.received.add_payload(publish.message.payload.len());
-            }
+        if let Ok(Some(packet)) = &decoded {
+            self.count_received(packet, buffered - src.len());
         }
 
         decoded
@@ -214,6 +255,10 @@ impl WireCodec {
         };
 
         if src.len() < frame.len() {
+            if !awaits_connect && src.capacity() < frame.len().min(2 * src.len()) {
+                src.reserve_exact((frame.len() + SPARE_BYTES).min(GROWTH_FACTOR * src.len()) - src.len());
+            }
+
             return Ok(None);
         }
 
@@ -221,6 +266,26 @@ impl WireCodec {
             return self.decode_connect(&frame, src);
         };
 
+        let packet = if frame.is_publish() {
+            let publish = publish::decode(src[0], frame.body(src), protocol, self.name_policy);
+            self.adapt(Packet::Publish(publish.map_err(|violation| violation.into_decode_fault(protocol))?))
+        } else if let Some(acknowledgement) = short_form::decode_acknowledgement(&src[..frame.len()]) {
+            acknowledgement
+        } else {
+            return self.decode_with_codec(&frame, src, protocol);
+        };
+
+        src.advance_to(frame.len());
+        Ok(Some(packet))
+    }
+
+    #[inline(never)]
+    fn decode_with_codec(
+        &self,
+        frame: &Frame,
+        src: &mut BytesMut,
+        protocol: Protocol,
+    ) -> Result<Option<Packet>, DecodeFault> {
         if frame.is_connect() && !frame.has_flags() {
             // A second CONNECT is always a protocol error. Do not decode it, because it might use another protocol
             // version. A CONNECT with flags is malformed instead, which `strict::check` reports below.
@@ -235,8 +300,8 @@ impl WireCodec {
         let first_byte = src.first().copied().unwrap_or(0);
         strict::check(first_byte, frame.body(src), protocol, self.name_policy)?;
         match protocol {
-            Protocol::V5 => self.decode_v5(&frame, src),
-            Protocol::V31 | Protocol::V311 => self.decode_v3(&frame, src, protocol),
+            Protocol::V5 => self.decode_v5(frame, src),
+            Protocol::V31 | Protocol::V311 => self.decode_v3(frame, src, protocol),
         }
     }
 }

@@ -1,5 +1,4 @@
-//! Validates MQTT 5 properties (2.2.2): known identifiers, permitted packets, duplicates and value ranges. The values
-//! are not stored; the codec decodes them afterwards.
+//! Validates MQTT 5 properties (2.2.2): known identifiers, permitted packets, duplicates and value ranges.
 
 use super::{
     cursor::Cursor,
@@ -39,6 +38,18 @@ enum ValueType {
     StringPair,
 }
 
+pub(super) enum Value<'a> {
+    Number(u32),
+    Text(&'a str),
+    Binary(&'a [u8]),
+    Pair(&'a str, &'a str),
+}
+
+pub(super) const PAYLOAD_FORMAT: u8 = 0x01;
+pub(super) const MESSAGE_EXPIRY: u8 = 0x02;
+pub(super) const CONTENT_TYPE: u8 = 0x03;
+pub(super) const RESPONSE_TOPIC: u8 = 0x08;
+pub(super) const CORRELATION_DATA: u8 = 0x09;
 pub(crate) const AUTHENTICATION_METHOD: u8 = 0x15;
 const AUTHENTICATION_DATA: u8 = 0x16;
 pub(crate) const TOPIC_ALIAS: u8 = 0x23;
@@ -64,11 +75,11 @@ fn property_rule(identifier: u8) -> Option<(ValueType, &'static [PropertyContext
     use PropertyContext::{Ack, Auth, Connect, Disconnect, Publish, Subscribe, Unsubscribe, Will};
 
     Some(match identifier {
-        0x01 => (ValueType::Boolean, &[Publish, Will]), // Payload Format Indicator
-        0x02 => (ValueType::U32, &[Publish, Will]),     // Message Expiry Interval
-        0x03 => (ValueType::Text, &[Publish, Will]),    // Content Type
-        0x08 => (ValueType::TopicName, &[Publish, Will]), // Response Topic
-        0x09 => (ValueType::Binary, &[Publish, Will]),  // Correlation Data
+        PAYLOAD_FORMAT => (ValueType::Boolean, &[Publish, Will]),
+        MESSAGE_EXPIRY => (ValueType::U32, &[Publish, Will]),
+        CONTENT_TYPE => (ValueType::Text, &[Publish, Will]),
+        RESPONSE_TOPIC => (ValueType::TopicName, &[Publish, Will]),
+        CORRELATION_DATA => (ValueType::Binary, &[Publish, Will]),
         // Subscription Identifier. Only a server may send it in PUBLISH (MQTT-3.3.4-6).
         0x0B => (ValueType::NonZeroVarint, &[Subscribe]),
         0x11 => (ValueType::U32, &[Connect, Disconnect]), // Session Expiry Interval
@@ -95,12 +106,22 @@ fn property_rule(identifier: u8) -> Option<(ValueType, &'static [PropertyContext
 
 /// Consumes and validates a property block, including its length prefix.
 pub(crate) fn check(cursor: &mut Cursor<'_>, context: PropertyContext) -> CheckResult<Identifiers> {
+    read(cursor, context, |_, _| {})
+}
+
+/// Like [`check`], and passes each property's identifier and value to `visit`.
+#[inline]
+pub(super) fn read<'a>(
+    cursor: &mut Cursor<'a>,
+    context: PropertyContext,
+    mut visit: impl FnMut(u8, Value<'a>),
+) -> CheckResult<Identifiers> {
     let mut block = Cursor::new(cursor.properties()?);
     let mut seen = Identifiers::default();
     while !block.is_empty() {
         let identifier = block.byte()?;
         let (value_type, allowed_contexts) = property_rule(identifier).ok_or(Violation::Malformed)?;
-        check_value(&mut block, value_type)?;
+        let value = read_value(&mut block, value_type)?;
 
         if !allowed_contexts.contains(&context) {
             return Err(misplaced_property_error(context));
@@ -113,6 +134,8 @@ pub(crate) fn check(cursor: &mut Cursor<'_>, context: PropertyContext) -> CheckR
             }
             seen.0 |= Identifiers::bit(identifier);
         }
+
+        visit(identifier, value);
     }
 
     // Authentication data requires a method (MQTT 5.0, 3.1.2.11.10).
@@ -133,37 +156,26 @@ fn misplaced_property_error(context: PropertyContext) -> Violation {
 }
 
 /// Consumes one property value. A value that cannot be parsed is malformed, and a forbidden value is a protocol error.
-fn check_value(block: &mut Cursor<'_>, value_type: ValueType) -> CheckResult<()> {
-    let is_allowed = match value_type {
-        ValueType::Boolean => block.byte()? <= 1,
-        ValueType::U16 => {
-            block.read_u16()?;
-            true
-        }
-        ValueType::NonZeroU16 => block.read_u16()? != 0,
-        ValueType::U32 => {
-            block.take(4)?;
-            true
-        }
-        ValueType::NonZeroU32 => block.take(4)?.iter().any(|byte| *byte != 0),
-        ValueType::NonZeroVarint => block.varint()? != 0,
-        ValueType::Text => {
-            block.text()?;
-            true
-        }
-        ValueType::TopicName => !block.text()?.contains(['+', '#']), // MQTT-3.3.2-14
-        ValueType::Binary => {
-            block.binary()?;
-            true
-        }
-        ValueType::StringPair => {
-            block.text()?;
-            block.text()?;
-            true
-        }
+#[inline]
+fn read_value<'a>(block: &mut Cursor<'a>, value_type: ValueType) -> CheckResult<Value<'a>> {
+    let value = match value_type {
+        ValueType::Boolean => Value::Number(block.byte()?.into()),
+        ValueType::U16 | ValueType::NonZeroU16 => Value::Number(block.read_u16()?.into()),
+        ValueType::U32 | ValueType::NonZeroU32 => Value::Number(block.read_u32()?),
+        ValueType::NonZeroVarint => Value::Number(u32::try_from(block.varint()?).map_err(|_| Violation::Malformed)?),
+        ValueType::Text | ValueType::TopicName => Value::Text(block.text()?),
+        ValueType::Binary => Value::Binary(block.binary()?),
+        ValueType::StringPair => Value::Pair(block.text()?, block.text()?),
     };
 
-    if is_allowed { Ok(()) } else { Err(Violation::Protocol) }
+    let is_forbidden = match (value_type, &value) {
+        (ValueType::Boolean, Value::Number(2..)) => true,
+        (ValueType::NonZeroU16 | ValueType::NonZeroU32 | ValueType::NonZeroVarint, Value::Number(0)) => true,
+        (ValueType::TopicName, Value::Text(topic)) => topic.contains(['+', '#']), // MQTT-3.3.2-14
+        _ => false,
+    };
+
+    if is_forbidden { Err(Violation::Protocol) } else { Ok(value) }
 }
 
 #[cfg(test)]

@@ -1,15 +1,18 @@
-//! Encodes acknowledgements and DISCONNECT in their shortest form: without properties, and without the reason
-//! code on success (3.4.2.1, 3.14.2.1). The MQTT 5 codec always writes both.
+//! Acknowledgements and DISCONNECT in their shortest form: without properties, and without the reason code on success
+//! (3.4.2.1, 3.14.2.1). The MQTT 5 codec always writes both.
 
-use rollcall_session::{Outgoing, ReasonCode};
+use rollcall_session::{Outgoing, Packet, ReasonCode};
 use rollcall_types::Protocol;
-use std::ops::Deref;
+use std::{num::NonZeroU16, ops::Deref};
 
 const PUBACK: u8 = 0x40;
 const PUBREC: u8 = 0x50;
 const PUBREL: u8 = 0x62;
 const PUBCOMP: u8 = 0x70;
 const DISCONNECT: u8 = 0xE0;
+
+/// The size of an acknowledgement without a reason code.
+pub(super) const ACKNOWLEDGEMENT_BYTES: usize = 4;
 
 /// An encoded packet. Its second byte, the Remaining Length, says how much of the array it uses.
 #[derive(PartialEq, Eq, Debug)]
@@ -46,10 +49,24 @@ pub(crate) fn short_form(outgoing: &Outgoing, protocol: Protocol) -> Option<Shor
     Some(ShortForm([first_byte, remaining_length, id_high, id_low, code.byte()]))
 }
 
+/// Decodes a whole packet if it is a valid acknowledgement without a reason code.
+#[inline]
+pub(super) fn decode_acknowledgement(packet: &[u8]) -> Option<Packet> {
+    let &[first_byte, 2, id_high, id_low] = packet else { return None };
+    let packet_id = NonZeroU16::new(u16::from_be_bytes([id_high, id_low]))?;
+
+    match first_byte {
+        PUBACK => Some(Packet::PubAck(packet_id)),
+        PUBREC => Some(Packet::PubRec { packet_id, refused: false }),
+        PUBREL => Some(Packet::PubRel(packet_id)),
+        PUBCOMP => Some(Packet::PubComp(packet_id)),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::num::NonZeroU16;
 
     #[test]
     fn packets_use_their_shortest_encoding() {

@@ -5,14 +5,13 @@
 
 use super::{
     cursor::{Cursor, NamePolicy},
-    properties::{self, AUTHENTICATION_METHOD, PropertyContext, TOPIC_ALIAS},
+    properties::{self, AUTHENTICATION_METHOD, PropertyContext},
     violation::{CheckResult, Violation},
 };
 use rollcall_session::DecodeFault;
 use rollcall_types::Protocol;
 
 const CONNACK: u8 = 2;
-const PUBLISH: u8 = 3;
 const PUBACK: u8 = 4;
 const PUBREC: u8 = 5;
 const PUBREL: u8 = 6;
@@ -26,15 +25,12 @@ const PINGRESP: u8 = 13;
 const DISCONNECT: u8 = 14;
 const AUTH: u8 = 15;
 
-/// The DUP flag in the fixed header of a PUBLISH.
-const DUP: u8 = 0x08;
-
 // The bits of the subscription options.
 const RETAIN_HANDLING: u8 = 0x30;
 const NO_LOCAL: u8 = 0x04;
 const MAXIMUM_QOS: u8 = 0x03;
 
-/// Validates the body of a packet other than CONNECT.
+/// Validates the body of a packet other than CONNECT and PUBLISH.
 pub(crate) fn check(
     first_byte: u8,
     body: &[u8],
@@ -48,9 +44,6 @@ fn check_packet(first_byte: u8, body: &[u8], protocol: Protocol, name_policy: Na
     let packet_type = first_byte >> 4;
     let flags = first_byte & 0x0F;
     let mut cursor = Cursor::new(body);
-    if packet_type == PUBLISH {
-        return check_publish(&mut cursor, flags, protocol, name_policy);
-    }
 
     // The reserved flags of the fixed header must have their specified values (MQTT-2.1.3-1; in 3.1.1, MQTT-2.2.2-2).
     let required_flags = if matches!(packet_type, PUBREL | SUBSCRIBE | UNSUBSCRIBE) { 0x02 } else { 0x00 };
@@ -73,45 +66,6 @@ fn check_packet(first_byte: u8, body: &[u8], protocol: Protocol, name_policy: Na
     }
 
     check_no_trailing_bytes(cursor)
-}
-
-/// Validates a PUBLISH up to its payload.
-fn check_publish(cursor: &mut Cursor<'_>, flags: u8, protocol: Protocol, name_policy: NamePolicy) -> CheckResult<()> {
-    let qos = (flags >> 1) & 0x03;
-    let is_duplicate = flags & DUP != 0;
-    if qos == 3 || (is_duplicate && qos == 0) {
-        return Err(Violation::Malformed); // MQTT-3.3.1-4, MQTT-3.3.1-2
-    }
-
-    let mut cursor_before_topic = *cursor;
-    let topic = cursor.binary()?;
-
-    // Fast path: ASCII from `,` to `~` contains no wildcard and no control character, and most topics use nothing else.
-    // Any other topic is read again as a string and fully validated.
-    let is_plain_ascii = topic.iter().all(|byte| matches!(byte, b','..=b'~'));
-    if !is_plain_ascii {
-        let validated_topic = name_policy.read(&mut cursor_before_topic)?;
-        if validated_topic.contains(['+', '#']) {
-            return Err(Violation::Malformed); // MQTT-3.3.2-2
-        }
-    }
-
-    if topic.is_empty() && protocol != Protocol::V5 {
-        return Err(Violation::Malformed); // 3.1.1: MQTT-4.7.3-1; in MQTT 5 a topic alias may replace the topic
-    }
-
-    if qos > 0 {
-        check_packet_id(cursor)?;
-    }
-
-    if protocol == Protocol::V5 {
-        let properties = properties::check(cursor, PropertyContext::Publish)?;
-        if topic.is_empty() && !properties.contains(TOPIC_ALIAS) {
-            return Err(Violation::Protocol); // 3.3.2.1
-        }
-    }
-
-    Ok(())
 }
 
 /// Validates a PUBACK, PUBREC, PUBREL or PUBCOMP. In MQTT 5, the reason code and the properties are optional (3.4.2.1,

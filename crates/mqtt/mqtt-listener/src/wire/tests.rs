@@ -394,3 +394,25 @@ fn a_message_may_expire_at_once() {
     let message = as_connect(will).will.unwrap().message;
     assert_eq!((message.properties.expiry_s, message.topic.as_str(), message.payload), (Some(0), "t", b"p".to_vec()));
 }
+
+#[test]
+fn the_buffer_of_an_incomplete_packet_follows_the_received_bytes_and_moves_rarely() {
+    const PIECE: [u8; 4096] = [b'x'; 4096];
+    const PACKET_BYTES: usize = 1 << 20;
+
+    let wire = WireCodec::new(u32::MAX, NamePolicy::Any, true);
+    wire.decode(&mut BytesMut::copy_from_slice(b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x3c\x00\x01c")).unwrap().unwrap();
+
+    let mut src = BytesMut::copy_from_slice(b"\x30\x80\x80\x40\x00\x01t");
+    let mut capacities = std::collections::BTreeSet::new();
+    while src.len() + PIECE.len() < PACKET_BYTES {
+        src.extend_from_slice(&PIECE);
+        assert_eq!(wire.decode(&mut src), Ok(None));
+
+        let max = (super::GROWTH_FACTOR * src.len()).min(PACKET_BYTES + 2 * super::SPARE_BYTES);
+        assert!(src.capacity() <= max, "{} for {}", src.capacity(), src.len());
+        capacities.insert(src.capacity());
+    }
+
+    assert!(capacities.len() <= 4, "{capacities:?}");
+}

@@ -40,3 +40,18 @@ async fn a_burst_is_accepted_exactly_up_to_the_quota() {
     }
     assert_eq!(world.admission.charged.load(SeqCst), 7);
 }
+
+#[tokio::test]
+async fn a_run_of_acknowledgements_gets_its_responses_in_order_and_ends_at_another_packet() {
+    const COUNT: u8 = 100;
+
+    let world = World::new().await;
+    let mut client = world.connect(&v311("a", 60)).await;
+    let run = |first_byte: u8| Vec::from_iter((1..=COUNT).flat_map(|id| [first_byte, 2, 0, id]));
+
+    // A PUBREC for an unknown identifier gets a PUBREL, and a PUBREL gets a PUBCOMP.
+    client.send(&[run(0x50), b"\xc0\x00".to_vec(), run(0x62)].concat()).await;
+
+    let expected = [run(0x62), b"\xd0\x00".to_vec(), run(0x70)].concat();
+    assert_eq!(client.exactly(expected.len()).await, expected);
+}

@@ -19,7 +19,7 @@ use crate::{
     groups::{Groups, term_check::TermCheck},
     replica::AppliedPosition,
 };
-use futures_util::future::join_all;
+use futures_util::{FutureExt as _, future::join_all};
 use rollcall_contracts::mutants::Mutant;
 use rollcall_types::{GroupId, NodeId};
 use std::{sync::Arc, time::Duration};
@@ -67,6 +67,17 @@ impl ReadPoints {
     pub async fn resolve(&self, caller: NodeId, queries: &[ReadPointQuery], timeout: Duration) -> Vec<ReadPointResult> {
         let deadline = Instant::now() + timeout;
         join_all(queries.iter().map(|query| self.resolve_one(caller, *query, deadline))).await
+    }
+
+    /// Returns the group's read point if that needs no wait, because this node is its only voter.
+    pub(crate) fn resolve_now(&self, group: GroupId) -> Option<u64> {
+        self.groups.handle(group).filter(|handle| handle.forms_quorum_with(None))?;
+
+        let query = ReadPointQuery { group, saved_term: None };
+        match self.resolve_one(self.groups.me(), query, Instant::now()).now_or_never()? {
+            ReadPointResult::Point { index, .. } => Some(index),
+            ReadPointResult::Redirect(_) | ReadPointResult::Unavailable => None,
+        }
     }
 
     /// Returns the group's read point if this node can prove before `deadline` that it still leads the group.

@@ -129,6 +129,13 @@ impl Reader {
         self.inner.groups.readable_replica_of(partition).is_some() && self.read_point(partition).await.is_ok()
     }
 
+    /// Returns the local replica if reading it now is linearizable, which only a partition's sole voter can tell.
+    pub(crate) fn current_replica(&self, partition: PartitionId) -> Option<Arc<HostedPartition>> {
+        let hosted = self.inner.groups.replica_of(partition)?;
+        let index = self.inner.points.resolve_now(GroupId::partition(partition))?;
+        (hosted.replica().position().index >= index).then_some(hosted)
+    }
+
     /// Returns a log index at which a read of the partition is linearizable, once the local replica has applied it.
     ///
     /// Fails if this node has no replica. The query cannot be forwarded, because a peer would derive the partition from

@@ -362,6 +362,16 @@ impl RetainedStore for RetainedClient {
         join_all(partitions.map(|partition| self.wait_for_earlier_changes(partition))).await;
     }
 
+    fn has_no_match_now(&self, filter: &str) -> bool {
+        let serving = self.serving.load();
+        let Some(serving) = serving.as_ref() else { return false };
+
+        self.partitions_of_filter(filter).into_iter().all(|partition| {
+            serving.queues.get(usize::from(partition.0)).is_some_and(|(_, pending)| pending.is_empty())
+                && self.prober.has_no_match_now(partition, filter)
+        })
+    }
+
     /// Returns the partitions that may hold a topic matching `filter`. With `None`, the caller must read them all.
     async fn candidate_partitions(&self, filter: &str) -> Option<Vec<PartitionId>> {
         let has_local_replica = |number| self.groups.readable_replica_of(PartitionId(number)).is_some();

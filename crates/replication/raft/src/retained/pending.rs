@@ -38,6 +38,10 @@ impl PendingChanges {
         PendingChangeGuard { number, changes: Arc::clone(self) }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.borrow().numbers.is_empty()
+    }
+
     /// Waits until every change registered before this call has an outcome, or until the timeout passes.
     pub(crate) async fn wait_for_earlier(&self, max_wait: Duration) {
         let first_later_number = self.0.borrow().next;

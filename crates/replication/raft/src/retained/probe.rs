@@ -4,7 +4,12 @@
 //! per node. A filter that arrives later joins the next batch, because it needs a later read point. Nothing is retried:
 //! a partition that does not respond counts as a match, and the caller reads it in the usual way.
 
-use crate::{config::READ_ATTEMPT_TIMEOUT, groups::Groups, payload, reads::reader::Reader};
+use crate::{
+    config::READ_ATTEMPT_TIMEOUT,
+    groups::{Groups, hosted::HostedPartition},
+    payload,
+    reads::reader::Reader,
+};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rollcall_proto::Kind;
@@ -142,13 +147,13 @@ impl Prober {
         }
 
         let hosted = self.groups.readable_replica_of(partition)?;
-        let now = hosted.replica().now();
-        let may_match = |filter: &str| {
-            let page = hosted.replica().read().state.retained.matching(filter, None, now, SCAN_LIMITS);
-            !page.messages.is_empty() || page.next.is_some()
-        };
+        let matching = filters.iter().enumerate().filter(|(_, filter)| may_match(&hosted, filter));
+        Some(matching.map(|(index, _)| index).collect())
+    }
 
-        Some(filters.iter().enumerate().filter(|(_, filter)| may_match(filter)).map(|(index, _)| index).collect())
+    /// Returns true if the local replica is current without a request, and has no match.
+    pub(crate) fn has_no_match_now(&self, partition: PartitionId, filter: &str) -> bool {
+        self.reader.current_replica(partition).is_some_and(|hosted| !may_match(&hosted, filter))
     }
 
     /// Handles a peer's batch with the local replicas. The request is never forwarded.
@@ -166,4 +171,10 @@ impl Prober {
 
         payload::encode(&self.probe_locally(&request).await).map(Bytes::from).map_err(|e| e.to_string())
     }
+}
+
+fn may_match(hosted: &HostedPartition, filter: &str) -> bool {
+    let now = hosted.replica().now();
+    let page = hosted.replica().read().state.retained.matching(filter, None, now, SCAN_LIMITS);
+    !page.messages.is_empty() || page.next.is_some()
 }

@@ -31,6 +31,7 @@ impl DelayProbe {
     }
 
     /// `has_unread` means that the backlog continues in the session's inbox.
+    #[inline]
     pub(crate) fn update(&mut self, queued: usize, in_flight: usize, has_unread: bool, now: BootTime) {
         let [outstanding, in_flight] = [queued + in_flight, in_flight].map(|n| u32::try_from(n).unwrap_or(u32::MAX));
         let consumed = std::mem::replace(&mut self.unconfirmed, in_flight).saturating_sub(in_flight);

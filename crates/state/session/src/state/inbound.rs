@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, num::NonZeroU16};
 /// caller passes, and can never exceed the 65 535 packet identifiers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inbound {
-    waiting: BTreeMap<NonZeroU16, Stage>,
+    waiting: Stages,
     /// The number of messages carried over from earlier connections. They do not count against Receive Maximum, which
     /// restarts with each connection (MQTT 5.0, 4.9).
     carried_over: usize,
@@ -17,6 +17,53 @@ pub(crate) struct Inbound {
     /// True if the connection is about to close. New QoS 2 messages then get no response, so that the client resends
     /// them on its next connection.
     pub(crate) is_closing: bool,
+}
+
+/// The handshakes by packet identifier. Most dispatches end before the next one begins, and never enter the map.
+#[derive(Clone, Debug, Default)]
+struct Stages {
+    /// Always a [`Stage::Dispatching`].
+    newest: Option<(NonZeroU16, Stage)>,
+    others: BTreeMap<NonZeroU16, Stage>,
+}
+
+impl Stages {
+    #[inline]
+    fn len(&self) -> usize {
+        self.others.len() + usize::from(self.newest.is_some())
+    }
+
+    fn get(&self, packet_id: NonZeroU16) -> Option<Stage> {
+        self.newest.filter(|(id, _)| *id == packet_id).map(|(_, stage)| stage).or(self.others.get(&packet_id).copied())
+    }
+
+    #[inline]
+    fn get_mut(&mut self, packet_id: NonZeroU16) -> Option<&mut Stage> {
+        match &mut self.newest {
+            Some((id, stage)) if *id == packet_id => Some(stage),
+            _ => self.others.get_mut(&packet_id),
+        }
+    }
+
+    /// The identifier must not be in use.
+    #[inline]
+    fn begin_dispatch(&mut self, packet_id: NonZeroU16, stage: Stage) {
+        if let Some((id, previous)) = self.newest.replace((packet_id, stage)) {
+            self.others.insert(id, previous);
+        }
+    }
+
+    fn await_release(&mut self, packet_id: NonZeroU16) {
+        self.newest.take_if(|(id, _)| *id == packet_id);
+        self.others.insert(packet_id, RECEIVED);
+    }
+
+    #[inline]
+    fn remove(&mut self, packet_id: NonZeroU16) {
+        if self.newest.take_if(|(id, _)| *id == packet_id).is_none() {
+            self.others.remove(&packet_id);
+        }
+    }
 }
 
 /// The state of one message's handshake.
@@ -72,6 +119,7 @@ pub(crate) enum InboundDecision {
 
 impl Inbound {
     /// Records a QoS 1 or 2 PUBLISH from the client, and returns how to handle it.
+    #[inline]
     pub(crate) fn receive_publish(
         &mut self,
         packet_id: NonZeroU16,
@@ -83,7 +131,7 @@ impl Inbound {
         // Messages from earlier connections do not count against this connection's Receive Maximum.
         let is_full = in_flight >= receive_maximum.saturating_add(self.carried_over);
 
-        match self.waiting.get_mut(&packet_id) {
+        match self.waiting.get_mut(packet_id) {
             // Some devices use the same identifier for every QoS 1 message. Without the DUP flag, this PUBLISH is a new
             // message and not a retransmission.
             Some(Stage::Dispatching { exactly_once: false, reuses, .. }) if !publish.exactly_once && !publish.dup => {
@@ -110,15 +158,9 @@ impl Inbound {
             // The connection is about to close, so the client must resend a new QoS 2 message on its next one.
             None if self.is_closing && publish.exactly_once => InboundDecision::Pending,
             None => {
-                self.waiting.insert(
-                    packet_id,
-                    Stage::Dispatching {
-                        exactly_once: publish.exactly_once,
-                        resent: false,
-                        dup: publish.dup,
-                        reuses: 0,
-                    },
-                );
+                let InboundPublish { exactly_once, dup, .. } = *publish;
+                let stage = Stage::Dispatching { exactly_once, resent: false, dup, reuses: 0 };
+                self.waiting.begin_dispatch(packet_id, stage);
 
                 InboundDecision::New
             }
@@ -127,27 +169,28 @@ impl Inbound {
 
     /// Records that a message from the client has been routed to its subscribers. `awaits_pubrel` is true for an
     /// accepted QoS 2 message, whose packet identifier stays in use until PUBREL.
+    #[inline]
     pub(crate) fn finish_dispatch(&mut self, packet_id: NonZeroU16, awaits_pubrel: bool) {
         // Usually no identifier is reused, and this check saves the lookup below.
         let is_any_id_reused = self.reused > 0;
         if awaits_pubrel {
-            self.waiting.insert(packet_id, RECEIVED);
+            self.waiting.await_release(packet_id);
         } else if is_any_id_reused
-            && let Some(Stage::Dispatching { reuses, .. }) = self.waiting.get_mut(&packet_id)
+            && let Some(Stage::Dispatching { reuses, .. }) = self.waiting.get_mut(packet_id)
             && *reuses > 0
         {
             // Other QoS 1 messages with this identifier are still being dispatched, so the entry stays.
             *reuses -= 1;
             self.reused -= 1;
         } else {
-            self.waiting.remove(&packet_id);
+            self.waiting.remove(packet_id);
         }
     }
 
     /// Records the result of routing a QoS 2 message whose publisher disconnected in the meantime. Returns true if the
     /// client has resent the message on a later connection and is waiting for the acknowledgement.
     pub(crate) fn finish_late_dispatch(&mut self, packet_id: NonZeroU16, accepted: bool) -> bool {
-        let Some(Stage::Dispatching { exactly_once: true, resent, .. }) = self.waiting.get(&packet_id).copied() else {
+        let Some(Stage::Dispatching { exactly_once: true, resent, .. }) = self.waiting.get(packet_id) else {
             return false;
         };
 
@@ -157,14 +200,14 @@ impl Inbound {
     }
 
     pub(crate) fn has_dup_flag(&self, packet_id: NonZeroU16) -> bool {
-        matches!(self.waiting.get(&packet_id), Some(Stage::Dispatching { dup: true, .. }))
+        matches!(self.waiting.get(packet_id), Some(Stage::Dispatching { dup: true, .. }))
     }
 
     /// Handles PUBREL by freeing the identifier. Returns false if no PUBREL was expected.
     pub(crate) fn release(&mut self, packet_id: NonZeroU16) -> bool {
-        let was_awaited = matches!(self.waiting.get(&packet_id), Some(Stage::Received { .. }));
+        let was_awaited = matches!(self.waiting.get(packet_id), Some(Stage::Received { .. }));
         if was_awaited {
-            self.waiting.remove(&packet_id);
+            self.waiting.remove(packet_id);
         }
         was_awaited
     }
@@ -172,10 +215,11 @@ impl Inbound {
     /// Handles the end of the connection. QoS 1 handshakes are forgotten, because a resent QoS 1 message counts as new.
     /// QoS 2 handshakes continue on the next connection.
     pub(crate) fn end_connection(&mut self) {
-        self.waiting.retain(|_, stage| !matches!(stage, Stage::Dispatching { exactly_once: false, .. }));
+        self.waiting.others.extend(self.waiting.newest.take());
+        self.waiting.others.retain(|_, stage| !matches!(stage, Stage::Dispatching { exactly_once: false, .. }));
 
         // Duplicates without the DUP flag are tracked for each connection separately.
-        for stage in self.waiting.values_mut() {
+        for stage in self.waiting.others.values_mut() {
             if let Stage::Received { resent_bytes } = stage {
                 *resent_bytes = None;
             }
@@ -189,17 +233,19 @@ impl Inbound {
     /// Returns the identifiers of QoS 2 messages that all matching sessions have accepted. Excludes messages that are
     /// still being dispatched, because dispatch can fail.
     pub(crate) fn received(&self) -> impl Iterator<Item = NonZeroU16> {
-        let received = self.waiting.iter().filter(|(_, stage)| matches!(stage, Stage::Received { .. }));
+        let received = self.waiting.others.iter().filter(|(_, stage)| matches!(stage, Stage::Received { .. }));
         received.map(|(packet_id, _)| *packet_id)
     }
 
     /// Returns true if a QoS 2 message is still being dispatched.
     pub(crate) fn is_dispatching(&self) -> bool {
-        self.waiting.values().any(|stage| matches!(stage, Stage::Dispatching { exactly_once: true, .. }))
+        let mut stages = self.waiting.others.values().chain(self.waiting.newest.iter().map(|(_, stage)| stage));
+        stages.any(|stage| matches!(stage, Stage::Dispatching { exactly_once: true, .. }))
     }
 
     pub(crate) fn restore(received: impl IntoIterator<Item = NonZeroU16>) -> Self {
-        let waiting: BTreeMap<_, _> = received.into_iter().map(|packet_id| (packet_id, RECEIVED)).collect();
+        let others = received.into_iter().map(|packet_id| (packet_id, RECEIVED)).collect();
+        let waiting = Stages { newest: None, others };
         Inbound { carried_over: waiting.len(), waiting, reused: 0, is_closing: false }
     }
 }

@@ -58,6 +58,7 @@ pub struct Queue {
 
 impl Queue {
     /// Queues a message. A QoS 1 or 2 message evicts QoS 0 messages if necessary.
+    #[inline]
     pub fn offer(&mut self, delivery: Delivery, limits: QueueLimits) -> OfferResult {
         let bytes = delivery.bytes();
         let mut evicted = 0;
@@ -147,11 +148,13 @@ impl Queue {
         evicted
     }
 
+    #[inline]
     pub(crate) fn front(&self) -> Option<&Delivery> {
         self.waiting.front()
     }
 
     /// Removes and returns the oldest message.
+    #[inline]
     pub fn pop(&mut self) -> Option<Delivery> {
         let delivery = self.waiting.pop_front()?;
         let bytes = delivery.bytes();
@@ -212,6 +215,7 @@ impl Queue {
 
     /// Returns the number and size of the queued messages. QoS 0 messages are excluded unless `includes_qos_0` is true,
     /// because QoS 1 and 2 messages can evict them.
+    #[inline]
     pub fn usage(&self, includes_qos_0: bool) -> QueueUsage {
         if includes_qos_0 {
             QueueUsage { messages: self.waiting.len(), bytes: self.bytes }
@@ -220,6 +224,7 @@ impl Queue {
         }
     }
 
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
@@ -262,6 +267,7 @@ impl QueueUsage {
 
     /// Returns the backpressure level of a queue: 0 while it is at most half full, rising to 1000 when it is full.
     #[must_use]
+    #[inline]
     pub fn pressure(self, limits: QueueLimits) -> u32 {
         per_mille_above_half(self.messages, limits.messages).max(per_mille_above_half(self.bytes, limits.bytes))
     }
@@ -276,6 +282,7 @@ impl Add for QueueUsage {
 }
 
 /// Returns 0 while `filled` is at most half of `limit`, and a value that rises to 1000 as `filled` reaches `limit`.
+#[inline]
 fn per_mille_above_half(filled: usize, limit: usize) -> u32 {
     let half = limit / 2;
     if filled <= half {

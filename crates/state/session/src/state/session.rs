@@ -82,6 +82,7 @@ impl Session {
 
     /// Returns the session's inbox cursor, if it has an inbox.
     #[must_use]
+    #[inline]
     pub fn inbox(&self) -> Option<&InboxCursor> {
         self.inbox.as_deref()
     }
@@ -112,6 +113,7 @@ impl Session {
     }
 
     #[must_use]
+    #[inline]
     pub fn is_attached(&self) -> bool {
         self.connection.is_some()
     }
@@ -140,12 +142,14 @@ impl Session {
 
     /// Returns the number of messages that were sent and not completely acknowledged.
     #[must_use]
+    #[inline]
     pub fn in_flight_count(&self) -> usize {
         self.window.len() + self.inbox().map_or(0, InboxCursor::in_flight_count)
     }
 
     /// Like [`Self::in_flight_count`], but includes direct messages.
     #[must_use]
+    #[inline]
     pub fn unacknowledged_count(&self) -> usize {
         self.in_flight_count() + self.connection.as_ref().map_or(0, |link| usize::from(link.window_size.reserved))
     }
@@ -159,12 +163,14 @@ impl Session {
 
     /// Returns the queue's usage as [`Queue::usage`] counts it, or zero if the client is offline.
     #[must_use]
+    #[inline]
     pub fn online_queue_usage(&self, of_all: bool) -> QueueUsage {
         if self.is_attached() { self.queue_usage(of_all) } else { QueueUsage::default() }
     }
 
     /// Returns the queue's usage, even if the client is offline.
     #[must_use]
+    #[inline]
     pub fn queue_usage(&self, of_all: bool) -> QueueUsage {
         self.queue.usage(of_all)
     }
@@ -203,6 +209,7 @@ impl Session {
 
     /// Returns true if there are messages that have not been sent yet.
     #[must_use]
+    #[inline]
     pub fn has_queued_messages(&self) -> bool {
         self.queue.front().is_some()
     }
@@ -217,6 +224,7 @@ impl Session {
     }
 
     /// Queues a message for the client. A session with an inbox accepts only QoS 0 messages this way.
+    #[inline]
     pub fn offer(&mut self, delivery: Delivery, limits: QueueLimits, now: BootTime) -> OfferResult {
         let is_kept = if delivery.qos == QoS::AtMostOnce { self.connection.is_some() } else { self.inbox.is_none() };
         if !is_kept {
@@ -252,11 +260,13 @@ impl Session {
     }
 
     /// Returns the number of messages that expired in the queue since the last call.
+    #[inline]
     pub fn take_expired(&mut self) -> usize {
         std::mem::take(&mut self.expired)
     }
 
     /// Returns how often a full in-flight window blocked sending since the last call.
+    #[inline]
     pub fn take_stalls(&mut self) -> usize {
         std::mem::take(&mut self.stalls)
     }
@@ -346,6 +356,7 @@ impl Session {
         self.record_final_ack(result)
     }
 
+    #[inline]
     fn record_final_ack(&mut self, result: AckResult) -> AckResult {
         if let (AckResult::Done(_), Some(link)) = (&result, &mut self.connection) {
             link.window_size.record_ack();

@@ -62,6 +62,7 @@ impl Window {
         self.in_flight.iter()
     }
 
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.in_flight.len()
     }
@@ -96,11 +97,13 @@ impl Window {
     }
 
     /// Returns true if nothing remains to be resent and another message may be in flight.
+    #[inline]
     pub(crate) fn has_capacity(&self, max: usize) -> bool {
         self.sent_on_connection == self.in_flight.len() && self.sent_on_connection < max.min(WINDOW_MAX)
     }
 
     /// Adds a new in-flight message and returns its packet identifier.
+    #[inline]
     pub(crate) fn send_new(&mut self, delivery: Delivery) -> NonZeroU16 {
         let sequence = self.free_sequence();
         self.next = sequence + 1;
@@ -117,6 +120,7 @@ impl Window {
     }
 
     /// Returns the next sequence number whose packet identifier is not in use.
+    #[inline]
     fn free_sequence(&self) -> u64 {
         let mut sequence = self.next;
         let oldest = self.in_flight.front().map_or(sequence, |oldest| oldest.sequence);
@@ -133,11 +137,13 @@ impl Window {
     }
 
     /// Returns the index in `in_flight` of the message with this identifier, if it was sent on the current connection.
+    #[inline]
     fn index_of(&self, id: NonZeroU16) -> Option<usize> {
         self.in_flight.iter().take(self.sent_on_connection).position(|message| packet_id(message.sequence) == id)
     }
 
     /// Removes a message that was sent on the current connection.
+    #[inline]
     fn remove(&mut self, index: usize) {
         if index == 0 {
             self.in_flight.pop_front();
@@ -151,6 +157,7 @@ impl Window {
         }
     }
 
+    #[inline]
     pub(crate) fn puback(&mut self, id: NonZeroU16) -> AckResult {
         let Some(index) = self.index_of(id) else { return AckResult::Unknown };
         match &self.in_flight[index].stage {
@@ -201,6 +208,7 @@ impl Window {
 }
 
 /// Maps a sequence number to a packet identifier in the range 1 to 65 535.
+#[inline]
 pub(crate) fn packet_id(sequence: u64) -> NonZeroU16 {
     let folded = u16::try_from(sequence % PACKET_ID_COUNT).unwrap_or(0);
     NonZeroU16::MIN.saturating_add(folded)

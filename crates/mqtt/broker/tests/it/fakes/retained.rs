@@ -33,6 +33,8 @@ pub(crate) struct FakeRetained {
     /// Says of all messages that they were kept just now.
     pub(crate) just_kept: AtomicBool,
     pub(crate) candidates: Mutex<Option<Vec<PartitionId>>>,
+    /// Tells at once if it has no messages.
+    pub(crate) is_local: AtomicBool,
     /// Pages that were answered.
     pub(crate) pages: watch::Sender<usize>,
 }
@@ -74,6 +76,10 @@ impl RetainedStore for FakeRetained {
                 Ok(())
             }
         }
+    }
+
+    fn has_no_match_now(&self, _: &str) -> bool {
+        self.is_local.load(Ordering::SeqCst) && self.kept.lock().unwrap().is_empty()
     }
 
     async fn candidate_partitions(&self, _: &str) -> Option<Vec<PartitionId>> {

@@ -404,3 +404,33 @@ async fn no_local_excludes_the_stored_messages_that_the_client_published_after_i
         vec![retained("after", QoS::AtMostOnce), retained("before", QoS::AtMostOnce), Arc::new(foreign)];
     assert_eq!(flagged(&arrived(a.connection(), 2).await), [("before", true), ("replaced", true)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn more_retained_messages_than_the_queue_holds_arrive_without_a_pause() {
+    const COUNT: usize = 3000;
+
+    let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
+    store.kept.lock().unwrap().extend((0..COUNT).map(|number| retained(&number.to_string(), QoS::AtMostOnce)));
+    let a = world.connect("a").await;
+    world.subscribe_for_retained(&a, None, "#");
+
+    // The paused clock advances only once the read waits for the full queue.
+    tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+    let began = tokio::time::Instant::now();
+    arrived(a.connection(), COUNT).await;
+
+    assert!(began.elapsed().is_zero(), "{:?}", began.elapsed());
+}
+
+#[tokio::test]
+async fn a_subscription_that_is_known_to_have_no_match_delays_nothing() {
+    let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
+    store.is_local.store(true, Ordering::SeqCst);
+    let a = world.connect("a").await;
+
+    world.subscribe_for_retained(&a, None, "#");
+    world.publish(a.connection(), &message("t"));
+
+    assert!(!a.connection().may_owe_retained());
+    assert_eq!(topics(a.connection()), ["t"]);
+}

@@ -26,6 +26,7 @@ impl Session {
         self.choose_outgoing(now)
     }
 
+    #[inline]
     fn choose_outgoing(&mut self, now: BootTime) -> Option<Outgoing> {
         let link = self.connection.as_deref_mut()?;
         link.window_size.adjust(now);
@@ -138,6 +139,7 @@ impl Session {
 
     /// Updates [`Session::delay_ms`]. Call it whenever the connection polls, with the packet that it got. `has_unread`
     /// means that the last read of the inbox did not reach its end.
+    #[inline]
     pub fn track_delay(&mut self, sent: Option<&Outgoing>, has_unread: bool, now: BootTime) {
         let queued = self.queue.len();
         let in_flight = self.in_flight_count();
