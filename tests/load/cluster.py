@@ -98,7 +98,9 @@ class Cluster:
             log = self.output / f"{name}.log"
             log.unlink(missing_ok=True)
             self.nodes.append(self.launch(listeners, log))
-        self.settle()
+        # A cluster that awaits a restore is not ready, and the command waits for it.
+        if "await_restore" not in settings:
+            self.settle()
 
     def launch(self, listeners: dict[str, str], log: Path) -> Node:
         """Starts the node that is named like its log."""
@@ -122,7 +124,7 @@ class Cluster:
             leaders = [node.led_groups() for node in self.nodes]
             if None in leaders or leaders != previous:
                 previous, changed = leaders, time.monotonic()
-            elif time.monotonic() > changed + STABLE_S:
+            elif time.monotonic() > changed + STABLE_S or len(self.nodes) == 1:
                 return
             time.sleep(POLL_INTERVAL_S)
         raise RuntimeError(f"the cluster is not stable after {SETTLE_TIMEOUT_S} s; read the logs in {self.output}")
@@ -134,18 +136,22 @@ class Cluster:
         """Repeats the flag with each node's address."""
         return " ".join(f"{flag} {address}" for address in self.addresses(listener, scheme))
 
-    def bench(self, command: str) -> Report:
-        # The load generator is the same program, but its counts do not belong in the server's profile.
+    def run(self, arguments: list[str]) -> bytes:
+        """Runs a client command against the first node, and returns its output."""
+        # The command is the same program, but its counts do not belong in the server's profile.
         variables = {"ROLLCALL_USER": USER, "ROLLCALL_PASSWORD": self.password, "LLVM_PROFILE_FILE": "bench.profraw"}
-        arguments = ["bench", *command.split(), "--json"]
+        variables["ROLLCALL_ADMIN_URL"] = self.addresses("admin", "http://")[0]
         process = self.spawn(arguments, variables, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         try:
-            report, errors = process.communicate(timeout=BENCH_TIMEOUT_S)
+            output, errors = process.communicate(timeout=BENCH_TIMEOUT_S)
         finally:
             process.kill()
         if process.returncode != 0:
-            raise RuntimeError(f"rollcall bench {command} failed:\n{report.decode()}{errors.decode()}")
-        return dict(json.loads(report))
+            raise RuntimeError(f"rollcall {' '.join(arguments)} failed:\n{output.decode()}{errors.decode()}")
+        return output
+
+    def bench(self, command: str) -> Report:
+        return dict(json.loads(self.run(["bench", *command.split(), "--json"])))
 
     def stop(self) -> None:
         """Lets the nodes exit normally. A process that is killed writes no profile."""

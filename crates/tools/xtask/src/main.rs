@@ -16,6 +16,7 @@ mod fleet;
 mod plan;
 mod properties;
 mod release;
+mod speed;
 mod step;
 mod test_filters;
 mod timings;
@@ -199,6 +200,9 @@ enum Command {
     /// Count instructions, allocations, system calls and wake-ups per message and per status query. Requires Valgrind
     /// and Python.
     Count(count::Arguments),
+    /// Time every interface with a small and a large input, beside a peer or a floor. Uses a release build, or the binary
+    /// in `ROLLCALL_BIN`. Requires Linux, Python, Java, PostgreSQL and Mosquitto.
+    Speed(speed::Arguments),
     /// Compare the throughput of cluster sizes and partition counts, with an equal CPU share for each node. Uses a
     /// release build, or the binary in `ROLLCALL_BIN`. Requires root, Linux and Python.
     Capacity(capacity::Arguments),
@@ -342,6 +346,7 @@ fn main() -> ExitCode {
         Command::Kubernetes { from } => return run_with_earlier_releases(from, 1, plan::kubernetes),
         Command::Soak { minutes, rate } => (plan::soak(minutes, rate), false),
         Command::Count(arguments) => (count::steps(&arguments), false),
+        Command::Speed(arguments) => (speed::steps(&arguments), false),
         Command::Capacity(arguments) => (capacity::steps(&arguments), false),
         Command::Fleet(scenario) => (fleet::steps(scenario), false),
         Command::Storm { clients, events } => (plan::storm(clients, events), false),

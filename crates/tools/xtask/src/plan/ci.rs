@@ -1,7 +1,7 @@
 //! The README's two commands, and the stages that CI adds to them.
 
 use super::checks::verify;
-use super::drills::{chart_drill, console_drill, openapi_drill};
+use super::drills::{chart_drill, console_drill, openapi_drill, speed_step};
 use super::randomized::chaos_step;
 use super::scenarios::cluster;
 use super::{DRILL_TIMEOUT, build_binaries, step};
@@ -137,8 +137,8 @@ pub(crate) fn ci_scenarios() -> Vec<Step> {
     steps
 }
 
-/// Returns what CI runs before the Rust tests: the static checks of `verify`, a short chaos run and the end-to-end
-/// checks of the chart, the console and the OpenAPI description. These mostly wait, so the Rust tests compile in the
+/// Returns what CI runs before the Rust tests: the static checks of `verify`, a short chaos run, the end-to-end
+/// checks of the chart, the console and the OpenAPI description, and the counts of system calls. These mostly wait, so the Rust tests compile in the
 /// background meanwhile.
 ///
 /// The Compose check is not included, because it needs a Docker engine and a base image. A missing tool fails its check
@@ -162,6 +162,10 @@ pub(crate) fn ci_checks() -> Vec<Step> {
     // The fuzzing phase takes minutes; the campaign runs it.
     let environment = vec![("ROLLCALL_OPENAPI_PHASES", "examples,coverage".to_owned())];
     steps.push(Step { environment, ..openapi_drill() });
+
+    let hint =
+        "restore the batching, or record an intended change with tests/load/speed target/debug/rollcall --record";
+    steps.push(speed_step(&["target/debug/rollcall", "--count"], hint));
     steps.iter_mut().for_each(|step| step.skippable = false);
     steps
 }

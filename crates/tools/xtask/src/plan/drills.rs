@@ -125,6 +125,14 @@ pub(super) fn openapi_drill() -> Step {
     }
 }
 
+pub(crate) fn speed_step(arguments: &[&str], failure_hint: &'static str) -> Step {
+    Step {
+        program: Some(Program::Script("tests/load/speed")),
+        timeout: StepTimeout::Total(DRILL_TIMEOUT),
+        ..step("speed", arguments, failure_hint)
+    }
+}
+
 /// Builds the binary, and runs a part of `tests/deploy/run` with it.
 pub(crate) fn drill_of_binary(part: &'static str) -> Vec<Step> {
     let mut steps = verify();

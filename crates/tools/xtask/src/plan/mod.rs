@@ -13,7 +13,7 @@ pub(crate) use checks::{TESTED_CRATE_VARIABLE, fix, should_run_tests, verify, ve
 pub(crate) use ci::{SCENARIO_FILTERS_VARIABLE, ci_checks, ci_scenarios, demo, test};
 pub(crate) use drills::{
     chart, console, console_drill, containers, drill_of_binary, kubernetes, openapi, package, package_drill, platforms,
-    suites,
+    speed_step, suites,
 };
 pub(crate) use randomized::{chaos, fuzz, new_seed, properties, raft_simulate, simulate};
 pub(crate) use scenarios::{cluster, imports, model, outages, soak, storm, upgrade};

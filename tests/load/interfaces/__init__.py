@@ -1,0 +1,1 @@
+"""The loads of `speed.py`, and the servers and clients that they need."""
