@@ -16,6 +16,8 @@ use std::{
     },
 };
 
+/// The random draws for a member that can take a message. After them, the next such member is chosen.
+const DRAWS_MAX: usize = 8;
 /// Maximum members whose loads are compared for one message.
 const COMPARED_MEMBERS_MAX: usize = 32;
 
@@ -268,7 +270,12 @@ impl SharedGroups {
         // The search for a member starts at `start_index`, taken modulo `count`.
         let start_index = match self.strategy {
             Strategy::RoundRobin => next_turn(),
-            Strategy::Random => index_among(self.random_state.hash_one(next_turn()), count),
+            // Drawing again keeps the member after a slow one from getting that one's share too.
+            Strategy::Random => {
+                let draw = || index_among(self.random_state.hash_one(next_turn()), count);
+                let is_best = |index: &usize| group.steps_to_available_member(*index, qos).is_none_or(|step| step == 0);
+                std::iter::repeat_with(draw).take(DRAWS_MAX).find(is_best).unwrap_or_else(draw)
+            }
             Strategy::HashOfClient => {
                 if let Some(member) = group.connected_member_by_hash(qos, client_hash, tried) {
                     return Some(member);

@@ -51,7 +51,7 @@ fn a_member_with_a_full_window_is_passed_over_until_it_has_caught_up() {
                 let done = [1, 2].map(|number| workers[number].payloads().len());
                 let waiting = JOBS - done[0] - done[1];
                 ensure(waiting <= usize::from(WINDOW) + 2 * DETECTION_JOBS_MAX, format!("{waiting} jobs wait"))?;
-                ensure(done[0].min(done[1]) > JOBS / 4, format!("the others did {done:?}"))?;
+                ensure(done[0].min(done[1]) > JOBS / 3, format!("the others did {done:?}"))?;
 
                 // A pace covers the last two backlogs. If the worker acknowledged all at once, the stall would be one.
                 for _ in 0..=WINDOW {
