@@ -109,24 +109,33 @@ fn a_restarted_node_sends_a_shared_subscription_one_copy_although_routes_arrive_
 
 #[test]
 fn a_qos_2_message_reaches_one_member_although_a_members_node_never_confirms() {
-    passes(Setup::default(), |c| {
-        let members = [3, 4].map(|node| c.connect(node, Connect::clean(&format!("worker{node}"))));
-        members.iter().for_each(|member| c.subscribe(member, "$share/workers/orders", QoS::ExactlyOnce));
-        let publisher = c.connect(5, Connect::clean("p"));
+    for fails_after_delivery in [false, true] {
+        passes(Setup::default(), |c| {
+            let members = [3, 4].map(|node| c.connect(node, Connect::clean(&format!("worker{node}"))));
+            members.iter().for_each(|member| c.subscribe(member, "$share/workers/orders", QoS::ExactlyOnce));
+            let publisher = c.connect(5, Connect::clean("p"));
 
-        c.lose(Calls::of(Kind::Stream).from(5).to(4).replies());
-        let sent = ["a", "b"].map(|payload| publisher.publish("orders", payload, QoS::ExactlyOnce));
-        c.run(100);
+            // The node responds until the message is on its way, or not at all.
+            let to_member = || Calls::of(Kind::Stream).from(5).to(4);
+            let delay = c.hold(if fails_after_delivery { to_member().containing("order-") } else { to_member() });
+            let sent = ["order-a", "order-b"].map(|payload| publisher.publish("orders", payload, QoS::ExactlyOnce));
+            c.run(50);
 
-        c.kill(4);
-        c.wait_until_fenced(4);
-        c.until("both messages are acknowledged", |_| sent.iter().all(|one| one.is_acked()));
-        c.run(100);
+            c.lose(to_member().replies());
+            c.release(delay);
+            c.run(100);
+            ensure(members[1].payloads().len() == usize::from(fails_after_delivery), "the node's member has others")?;
 
-        let mut payloads = Vec::from_iter(members.iter().flat_map(|member| member.payloads()));
-        payloads.sort();
-        ensure(payloads == ["a", "b"], format!("{payloads:?}"))
-    });
+            c.kill(4);
+            c.wait_until_fenced(4);
+            c.until("both messages are acknowledged", |_| sent.iter().all(|one| one.is_acked()));
+            c.run(100);
+
+            let mut payloads = Vec::from_iter(members.iter().flat_map(|member| member.payloads()));
+            payloads.sort();
+            ensure(payloads == ["order-a", "order-b"], format!("{payloads:?}"))
+        });
+    }
 }
 
 #[test]
