@@ -31,7 +31,9 @@ Report = dict[str, Any]
 def free_addresses() -> Iterator[str]:
     for port in PORTS:
         try:
-            socket.create_server((HOST, port)).close()
+            # Without SO_REUSEADDR, which not every server sets.
+            with socket.socket() as probe:
+                probe.bind((HOST, port))
         except OSError:
             continue
         yield f"{HOST}:{port}"

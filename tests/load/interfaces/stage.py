@@ -7,7 +7,6 @@ import os
 import shutil
 import socket
 import ssl
-import subprocess
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack
@@ -73,14 +72,16 @@ def start_peer(stack: ExitStack, name: str, output: Path) -> Servers:
         lines += [f"listener {port} {HOST}\nsocket_domain ipv4\n{own[kind]}" for kind, port in ports.items()]
 
     (cluster.folder / "peer.conf").write_text("\n".join(lines) + "\n")
-    process = cluster.spawn(["-c", "peer.conf"], {}, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    log = cluster.output / f"{name}.log"
+    with log.open("w") as file:
+        process = cluster.spawn(["-c", "peer.conf"], {}, stdout=file, stderr=file)
     for port in ports.values():
-        wait_for_port(int(port))
+        wait_for_port(int(port), log)
 
     return Servers(cluster, [listeners], [process.pid])
 
 
-def wait_for_port(port: int) -> None:
+def wait_for_port(port: int, log: Path) -> None:
     deadline = time.monotonic() + START_TIMEOUT_S
     while time.monotonic() < deadline:
         with socket.socket() as probe:
@@ -88,7 +89,7 @@ def wait_for_port(port: int) -> None:
                 return
         time.sleep(POLL_INTERVAL_S)
 
-    raise RuntimeError(f"nothing listens on port {port} after {START_TIMEOUT_S} s")
+    raise RuntimeError(f"nothing listens on port {port} after {START_TIMEOUT_S} s; read {log}")
 
 
 @dataclass
