@@ -63,6 +63,11 @@ def measure_round(options: argparse.Namespace, case: Case) -> dict[str, Cost]:
     return costs | {peer: measure(options, case.reference.load, large, peer=peer) for peer in find_peers()}
 
 
+def rounded(value: float) -> str:
+    """Keeps three significant digits, and separates the thousands."""
+    return f"{float(f'{value:.3g}'):,g}".replace(",", " ")
+
+
 def time_case(options: argparse.Namespace, case: Case) -> bool:
     """Prints the case's row, and returns whether its costs grow in proportion."""
     rounds = [measure_round(options, case) for _ in range(options.rounds)]
@@ -78,7 +83,7 @@ def time_case(options: argparse.Namespace, case: Case) -> bool:
     best = min(cpu_us.keys() - {"small", "large"}, key=cpu_us.get)
     growths = [growth("seconds"), growth("cpu_seconds"), growth("memory_bytes", MEMORY_BYTES_MIN)]
 
-    cells = [case.name, f"{large:,}".replace(",", " "), f"{cpu_us['large']:.3g}", f"{best} {cpu_us[best]:.3g}"]
+    cells = [case.name, rounded(large), rounded(cpu_us["large"]), f"{best} {rounded(cpu_us[best])}"]
     cells += [f"{cpu_us[best] / cpu_us['large']:.2f}", *(f"{one:.1f}" for one in growths)]
     print("|", " | ".join(cells), "|", flush=True)
 
