@@ -138,8 +138,8 @@ pub(crate) fn ci_scenarios() -> Vec<Step> {
 }
 
 /// Returns what CI runs before the Rust tests: the static checks of `verify`, a short chaos run, the end-to-end
-/// checks of the chart, the console and the OpenAPI description, and the counts of system calls. These mostly wait, so the Rust tests compile in the
-/// background meanwhile.
+/// checks of the chart, the console and the OpenAPI description, and the counts of system calls. These mostly wait,
+/// so the Rust tests compile in the background meanwhile.
 ///
 /// The Compose check is not included, because it needs a Docker engine and a base image. A missing tool fails its check
 /// instead of skipping it.
