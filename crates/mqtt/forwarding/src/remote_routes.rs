@@ -155,7 +155,7 @@ impl RemoteRoutes {
     /// skip the shared subscriptions that are served elsewhere.
     pub(crate) fn fan_out(&self, matches: &RouteMatches, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
         // An inbox group that is chosen for a shared subscription selects the member itself, by this rule.
-        let inbox_member_choice = || match self.strategy {
+        let inbox_member_choice = || match self.strategy.for_hash(client_hash) {
             Strategy::RoundRobin => MemberChoice::RoundRobin,
             Strategy::Random => MemberChoice::ByHash(rand::random()),
             Strategy::HashOfClient => MemberChoice::ByHash(client_hash),
@@ -184,7 +184,7 @@ impl RemoteRoutes {
         client_hash: u64,
         preferred_turn: &Cell<Option<u64>>,
     ) -> Option<Destination> {
-        if self.strategy == Strategy::HashOfClient {
+        if self.strategy.for_hash(client_hash) == Strategy::HashOfClient {
             // A publisher's messages must keep going to the same member, whatever its load.
             return self.choose(key, qos, client_hash, &BTreeSet::new());
         }
@@ -381,8 +381,9 @@ impl RemoteRoutes {
     }
 
     fn choose(&self, group: &str, qos: QoS, client_hash: u64, tried: &BTreeSet<Destination>) -> Option<Destination> {
-        let random = if self.strategy == Strategy::Random { rand::random() } else { 0 };
-        self.routes.choose(group, qos, self.strategy, SelectionInput { random, client_hash }, tried)
+        let strategy = self.strategy.for_hash(client_hash);
+        let random = if strategy == Strategy::Random { rand::random() } else { 0 };
+        self.routes.choose(group, qos, strategy, SelectionInput { random, client_hash }, tried)
     }
 
     pub(crate) fn apply_change(&mut self, from: NodeId, change: RouteChange) -> ItemOutcome {

@@ -387,6 +387,8 @@ pub struct Repetition {
     pub step: RepetitionStep,
     /// The last client of the page, or `None` for the last page.
     pub next: Option<ClientId>,
+    /// Precedes the messages, for the subscribers that have not got one.
+    pub notice: Publish,
     /// The `publisher` of a will is the connection that it belongs to.
     pub messages: Vec<Publish>,
 }

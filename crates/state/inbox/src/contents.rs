@@ -44,7 +44,7 @@ impl Step {
                 take.messages.iter().for_each(|one| visit(&one.message))
             }
             Step::Maintenance(InboxMaintenance::Repeat(page)) => {
-                page.messages.iter().for_each(|one| visit(&one.message))
+                [&page.notice].into_iter().chain(&page.messages).for_each(|one| visit(&one.message))
             }
             Step::Maintenance(InboxMaintenance::Restore(part)) => part.messages.iter().for_each(|(one, _)| visit(one)),
             Step::Maintenance(_) => {}

@@ -1,9 +1,9 @@
 //! Tracks the subscribers that have missed wills or events, and how far their repetition has come.
 //!
 //! A subscriber misses them at the end of the storage, or if the feed has evicted them. Once its queue has room, the
-//! group's leader repeats each client's newest one. These types are stored. Since format 11.
+//! group's leader sends a gap notice and repeats each client's newest one. These types are stored. Since format 11.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rollcall_types::{ClientId, FeedPosition, PartitionId};
@@ -54,19 +54,23 @@ struct Progress {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Missed(BTreeMap<(PartitionId, ResyncKind), BTreeMap<FeedSubscriber, Progress>>);
+pub(crate) struct Missed {
+    scans: BTreeMap<(PartitionId, ResyncKind), BTreeMap<FeedSubscriber, Progress>>,
+    /// The sessions whose next page begins with a gap notice.
+    pub(crate) unnotified: BTreeSet<ClientId>,
+}
 
 impl Missed {
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.scans.is_empty() && self.unnotified.is_empty()
     }
 
     pub(crate) fn has_partition(&self, partition: PartitionId) -> bool {
-        ResyncKind::ALL.iter().any(|kind| self.0.contains_key(&(partition, *kind)))
+        ResyncKind::ALL.iter().any(|kind| self.scans.contains_key(&(partition, *kind)))
     }
 
     pub(crate) fn record(&mut self, subscriber: FeedSubscriber, kind: ResyncKind, missed: FeedRange) {
-        let subscribers = self.0.entry((missed.partition, kind)).or_default();
+        let subscribers = self.scans.entry((missed.partition, kind)).or_default();
         let progress = subscribers.entry(subscriber).or_insert(Progress { missed, scan: ResyncScan::default() });
 
         progress.missed.after = progress.missed.after.min(missed.after);
@@ -75,8 +79,10 @@ impl Missed {
     }
 
     pub(crate) fn remove_session(&mut self, client_id: &ClientId) {
-        self.0.retain(|_, subscribers| {
-            subscribers.remove(&FeedSubscriber::Session(client_id.clone()));
+        let session = FeedSubscriber::Session(client_id.clone());
+        self.unnotified.remove(client_id);
+        self.scans.retain(|_, subscribers| {
+            subscribers.remove(&session);
             !subscribers.is_empty()
         });
     }
@@ -89,7 +95,7 @@ impl Missed {
         max: usize,
     ) -> Option<RepetitionStep> {
         ResyncKind::ALL.into_iter().find_map(|kind| {
-            let mut ready = self.0.get(&(partition, kind))?.iter().filter(|(one, _)| has_room(one)).peekable();
+            let mut ready = self.scans.get(&(partition, kind))?.iter().filter(|(one, _)| has_room(one)).peekable();
             let (_, first) = *ready.peek()?;
 
             // A page for all subscribers would reach the listed ones twice.
@@ -109,7 +115,7 @@ impl Missed {
         next: Option<&ClientId>,
     ) -> bool {
         let key = (step.missed.partition, step.kind);
-        let Some(subscribers) = self.0.get_mut(&key) else { return false };
+        let Some(subscribers) = self.scans.get_mut(&key) else { return false };
         let is_next = |progress: &&mut Progress| progress.scan.after == step.after;
         let Some(progress) = subscribers.get_mut(subscriber).filter(is_next) else { return false };
 
@@ -125,7 +131,7 @@ impl Missed {
         }
 
         if subscribers.is_empty() {
-            self.0.remove(&key);
+            self.scans.remove(&key);
         }
 
         true

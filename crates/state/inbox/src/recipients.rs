@@ -7,6 +7,8 @@ use rollcall_types::{ClientId, ConditionId, LogIndex};
 use serde::{Deserialize, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::missed::FeedRange;
+
 /// Selects the subscriptions of one group that receive a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "StoredRecipients<'_>")]
@@ -40,9 +42,16 @@ pub enum MemberChoice {
     /// Chooses a member even if its inbox is full, and applies the queue policy. Used when no member in the cluster had
     /// capacity. Added in storage format 7.
     Overflow,
+    /// Like `Overflow`, for the will at this place in a feed. It has no publisher that waits, so at the end of the storage
+    /// it is repeated later. Added in storage format 11.
+    OverflowOfWill(FeedRange),
 }
 
 impl MemberChoice {
+    pub(crate) fn is_overflow(self) -> bool {
+        matches!(self, MemberChoice::Overflow | MemberChoice::OverflowOfWill(_))
+    }
+
     /// [`Self::ByHash`] selects the member with the highest score.
     #[must_use]
     pub fn score(hash: u64, member: &ClientId) -> u64 {
@@ -73,6 +82,7 @@ enum StoredChoice {
         conditions: Vec<ConditionId>,
         routes_index: LogIndex,
     },
+    OverflowOfWill(FeedRange),
 }
 
 impl Recipients {
@@ -90,6 +100,7 @@ impl From<StoredRecipients<'_>> for Recipients {
             StoredChoice::ByHash(hash) => MemberChoice::ByHash(hash),
             StoredChoice::Transferred => MemberChoice::Transferred,
             StoredChoice::Overflow => MemberChoice::Overflow,
+            StoredChoice::OverflowOfWill(range) => MemberChoice::OverflowOfWill(range),
             // Only this variant stores `conditions` and `routes_index`. With the others, both keep their defaults.
             StoredChoice::WithConditions { hash, conditions, routes_index } => {
                 let choice = hash.map_or(MemberChoice::RoundRobin, MemberChoice::ByHash);
@@ -116,6 +127,7 @@ impl Serialize for Recipients {
             MemberChoice::ByHash(hash) => StoredChoice::ByHash(hash),
             MemberChoice::Transferred => StoredChoice::Transferred,
             MemberChoice::Overflow => StoredChoice::Overflow,
+            MemberChoice::OverflowOfWill(range) => StoredChoice::OverflowOfWill(range),
         };
 
         StoredRecipients { plain, shared: Cow::Borrowed(shared), choice }.serialize(serializer)

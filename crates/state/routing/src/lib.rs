@@ -38,5 +38,5 @@ pub use rollcall_types::{
 };
 pub use route_matches::RouteMatches;
 pub use routes::{OwnRoutes, Route, RouteChange, RouteDigest, RouteSnapshot};
-pub use shared::{Group, SelectionInput, Strategy, hash_of_client};
+pub use shared::{Group, SelectionInput, Strategy, hash_of_client, hash_of_topic};
 pub use summaries::announced_filter;

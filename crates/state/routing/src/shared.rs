@@ -8,6 +8,7 @@
 use crate::Affinity;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
     sync::atomic::{AtomicU64, Ordering},
 };
 use xxhash_rust::xxh3::xxh3_64;
@@ -15,6 +16,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The maximum weight of a node in rendezvous hashing. A node's weight is its number of shared-subscription members, up
 /// to this limit.
 const AFFINITY_WEIGHT_MAX: u32 = 64;
+/// The upper half of a [`Strategy::status_hash`]. Nodes send it to each other.
+const STATUS_TAG: u64 = 0x7374_6174;
 
 /// How a member of a shared subscription is selected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -26,11 +29,34 @@ pub enum Strategy {
     HashOfClient,
 }
 
+impl Strategy {
+    /// Returns the hash for a client's will, and for its messages on the will's topic. All of them go to one member, so
+    /// that it sees the client's status in order.
+    #[must_use]
+    pub fn status_hash(self, client_id: &str) -> u64 {
+        let hash = hash_of_client(client_id);
+        if self == Strategy::HashOfClient { hash } else { (STATUS_TAG << u32::BITS) | (hash >> u32::BITS) }
+    }
+
+    /// Returns the strategy for a message that has this hash.
+    #[must_use]
+    #[inline]
+    pub fn for_hash(self, client_hash: u64) -> Strategy {
+        if client_hash >> u32::BITS == STATUS_TAG { Strategy::HashOfClient } else { self }
+    }
+}
+
 /// Returns the hash that [`Strategy::HashOfClient`] uses. Nodes send it to each other, so all must compute it the same
 /// way.
 #[must_use]
 pub fn hash_of_client(client_id: &str) -> u64 {
     xxh3_64(client_id.as_bytes())
+}
+
+/// Returns a hash by which a connection recognizes its will's topic. A collision only keeps a message's member.
+#[must_use]
+pub fn hash_of_topic(topic: &str) -> NonZeroU32 {
+    NonZeroU32::new(xxh3_64(topic.as_bytes()) as u32).unwrap_or(NonZeroU32::MIN)
 }
 
 /// The inputs that a selection strategy may use.

@@ -70,6 +70,7 @@ use rollcall_contracts::{
     Account, Admission, ClaimError, ClaimGranted, LeaseGate, PresenceStore, RejectionReason, trace,
 };
 use rollcall_presence::ClaimDetails;
+use rollcall_routing::hash_of_topic;
 use rollcall_session::{CloseReason, ConnectRefusal, ConnectRequest};
 use rollcall_types::{ClientId, DisconnectReason, Incarnation};
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
@@ -337,6 +338,7 @@ impl Connector {
         let is_persistent = request.session_expiry_s > 0;
         let previous_wills = self.wills.previous_wills(&client_id, &granted, request.will.as_ref(), is_persistent);
         let own_will = OwnWill::of(&request);
+        let will_topic = request.will.as_ref().map(|will| hash_of_topic(&will.message.topic));
         let keep_alive_s = request.keep_alive_s;
         let protocol = request.protocol;
 
@@ -404,6 +406,7 @@ impl Connector {
         let connection = Arc::new(
             Connection::new(params, self.lease.clone(), self.metrics.clone())
                 .with_will_guard(will_guard)
+                .with_will_topic(will_topic)
                 .with_claim_time(claim_time)
                 .with_read_checks(read_checks),
         );

@@ -36,11 +36,13 @@ use crate::{
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, LeaseGate, LeaseState, LossReason, WillGuard, mutants::Mutant, wall_clock};
+use rollcall_routing::hash_of_topic;
 use rollcall_session::{CloseReason, Outgoing, OutgoingPublish, Session};
 use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, Protocol, QoS};
 use std::{
     fmt,
     net::{IpAddr, SocketAddr},
+    num::NonZeroU32,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -106,6 +108,8 @@ pub struct Connection {
     /// Set if the client's permission is checked for each message.
     read_checks: Option<Arc<ReadChecks>>,
     will_guard: Option<Arc<dyn WillGuard>>,
+    /// A hash of the will's topic, which takes less memory than the topic.
+    will_topic: Option<NonZeroU32>,
     lease: Arc<dyn LeaseGate>,
     metrics: Arc<Metrics>,
 }
@@ -167,6 +171,7 @@ impl Connection {
             may_expire: AtomicBool::new(false),
             read_checks: None,
             will_guard: None,
+            will_topic: None,
             lease,
             metrics,
         }
@@ -175,6 +180,16 @@ impl Connection {
     pub(crate) fn with_will_guard(mut self, guard: Option<Arc<dyn WillGuard>>) -> Self {
         self.will_guard = guard;
         self
+    }
+
+    pub(crate) fn with_will_topic(mut self, hash: Option<NonZeroU32>) -> Self {
+        self.will_topic = hash;
+        self
+    }
+
+    #[inline]
+    pub(crate) fn has_will_on(&self, topic: &str) -> bool {
+        self.will_topic.is_some_and(|hash| hash == hash_of_topic(topic))
     }
 
     /// Returns the guard that this connection's messages must pass, while the client has a recent will.

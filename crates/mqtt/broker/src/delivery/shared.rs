@@ -21,6 +21,7 @@ use crate::{
 use parking_lot::Mutex;
 use rollcall_contracts::{FanOut, LeaseGate, Loss, LossReason, NodeDelivery, PeerPublisher, UnservedGroup};
 use rollcall_inbox::MemberChoice;
+use rollcall_routing::Strategy;
 use rollcall_session::{Delivery, PublishOutcome};
 use rollcall_types::{Destination, Message, QoS, QueuePolicy};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -49,11 +50,14 @@ struct Orphan {
     unserved: UnservedGroup,
     /// The destination to try first, and the deduplication id of a QoS 2 will.
     preferred: Option<(Destination, u64)>,
+    /// How a member is chosen if all are full.
+    overflow: MemberChoice,
     guard: Box<dyn Send>,
 }
 
 /// Finds another member for a message of a shared subscription.
 pub struct SharedDispatcher {
+    pub(crate) strategy: Strategy,
     session_limits: Arc<SessionLimits>,
     metrics: Arc<Metrics>,
     lease: Arc<dyn LeaseGate>,
@@ -68,6 +72,7 @@ impl SharedDispatcher {
     pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>, delivery: &Arc<LocalDelivery>) -> Arc<Self> {
         let (queue, waiting) = mpsc::channel(ORPHANS_MAX);
         Arc::new(SharedDispatcher {
+            strategy: resources.config.shared_strategy,
             session_limits: resources.session_limits.clone(),
             metrics: resources.metrics.clone(),
             lease: resources.lease.clone(),
@@ -81,14 +86,14 @@ impl SharedDispatcher {
 
     /// Offers a message to the other members of a shared subscription. If all their queues are full, the configured
     /// policy for full queues applies.
-    pub(crate) async fn redispatch(&self, message: &Arc<Message>, unserved: UnservedGroup) {
+    pub(crate) async fn redispatch(&self, message: &Arc<Message>, unserved: UnservedGroup, overflow: MemberChoice) {
         let filter = unserved.group.clone();
         if self.try_other_destinations(message, unserved).await {
             return;
         }
 
         // No publisher repeats this message. Each attempt waits for its inbox group, or fails without a lease.
-        while self.send_to_full_inbox(message, &filter).await.is_err() {
+        while self.send_to_full_inbox(message, &filter, overflow).await.is_err() {
             if self.lease.current().is_none() {
                 return self.metrics.record_loss(Loss::of_share(LossReason::NoMember, &filter).guaranteed_if(false), 1);
             }
@@ -113,12 +118,17 @@ impl SharedDispatcher {
             return Err(REJECTED_LATE);
         }
 
-        self.send_to_full_inbox(message, &filter).await
+        self.send_to_full_inbox(message, &filter, MemberChoice::Overflow).await
     }
 
     /// Handles a message that no member accepted. Sends it to a member's inbox although that is full, so that the queue
     /// policy applies and the drop is attributed to a session. Fails if an inbox group does not respond.
-    async fn send_to_full_inbox(&self, message: &Arc<Message>, filter: &Arc<str>) -> DeliveryResult {
+    async fn send_to_full_inbox(
+        &self,
+        message: &Arc<Message>,
+        filter: &Arc<str>,
+        choice: MemberChoice,
+    ) -> DeliveryResult {
         // Marking all nodes as already tried leaves only inbox groups to choose from.
         let mut retry_state = UnservedGroup {
             group: filter.clone(),
@@ -129,8 +139,7 @@ impl SharedDispatcher {
         let has_persistent_member = self.has_persistent_member(filter);
 
         while let Some(Destination::Inboxes(inbox_group)) = self.peers.choose_next_destination(&retry_state) {
-            let response =
-                self.inboxes.offer_to_members(inbox_group, message, filter, MemberChoice::Overflow, NO_DEDUP_ID).await;
+            let response = self.inboxes.offer_to_members(inbox_group, message, filter, choice, NO_DEDUP_ID).await;
             if response.ok_or(PublishOutcome::Failed)? {
                 return Ok(());
             }
@@ -188,8 +197,11 @@ impl SharedDispatcher {
                 &mut backpressure,
             ),
             Destination::Inboxes(inbox_group) => {
-                self.inboxes.offer_to_members(inbox_group, message, group, MemberChoice::RoundRobin, id).await
-                    == Some(true)
+                let choice = match self.strategy.for_hash(*client_hash) {
+                    Strategy::HashOfClient => MemberChoice::ByHash(*client_hash),
+                    Strategy::RoundRobin | Strategy::Random => MemberChoice::RoundRobin,
+                };
+                self.inboxes.offer_to_members(inbox_group, message, group, choice, id).await == Some(true)
             }
             Destination::Peer(node) => {
                 let recipients =
@@ -236,7 +248,7 @@ impl SharedDispatcher {
 
     /// Queues a message without a waiting publisher for dispatch to a member on any node.
     pub(crate) fn enqueue_orphan(&self, message: &Arc<Message>, unserved: UnservedGroup) {
-        self.enqueue_guarded(message, unserved, None, Box::new(()));
+        self.enqueue_guarded(message, unserved, None, MemberChoice::Overflow, Box::new(()));
     }
 
     /// Like [`Self::enqueue_orphan`]. `guard` is dropped when the dispatch has finished. `preferred` is the destination
@@ -246,9 +258,11 @@ impl SharedDispatcher {
         message: &Arc<Message>,
         unserved: UnservedGroup,
         preferred: Option<(Destination, u64)>,
+        overflow: MemberChoice,
         guard: Box<dyn Send>,
     ) {
-        if let Err(rejected) = self.queue.try_send(Orphan { message: message.clone(), unserved, preferred, guard }) {
+        let orphan = Orphan { message: message.clone(), unserved, preferred, overflow, guard };
+        if let Err(rejected) = self.queue.try_send(orphan) {
             let filter = rejected.into_inner().unserved.group;
             let is_guaranteed = message.qos > QoS::AtMostOnce && self.has_persistent_member(&filter);
             self.metrics.record_loss(Loss::of_share(LossReason::NoMember, &filter).guaranteed_if(is_guaranteed), 1);
@@ -264,7 +278,7 @@ impl SharedDispatcher {
             tokio::select! {
                 Some(_) = in_flight.join_next(), if !in_flight.is_empty() => {}
                 orphan = waiting.recv(), if in_flight.len() < ORPHAN_CONCURRENCY => {
-                    let Some(Orphan { message, mut unserved, preferred, guard }) = orphan else { return };
+                    let Some(Orphan { message, mut unserved, preferred, overflow, guard }) = orphan else { return };
                     let this = self.clone();
                     in_flight.spawn(async move {
                         if let Some((destination, dedup_id)) = preferred {
@@ -274,7 +288,7 @@ impl SharedDispatcher {
                             unserved.tried.insert(destination);
                         }
 
-                        this.redispatch(&message, unserved).await;
+                        this.redispatch(&message, unserved, overflow).await;
 
                         // This moves the guard into the task, so it is held until the dispatch ends on either path.
                         drop(guard);

@@ -28,7 +28,7 @@ impl Events {
         }
     }
 
-    fn gap_json(&self, missing: Option<MissingEvents>) -> String {
+    pub(super) fn gap_json(&self, missing: Option<MissingEvents>) -> String {
         EventsGap { node: &self.config.node_name, missing }.to_json()
     }
 

@@ -24,6 +24,7 @@ use crate::{
 };
 use futures_util::FutureExt;
 use rollcall_contracts::{FanOut, LeaseGate, MessageFields, NodeDelivery, PeerPublisher};
+use rollcall_inbox::MemberChoice;
 use rollcall_routing::hash_of_client;
 use rollcall_types::{ClientId, Message};
 use std::{pin::Pin, sync::Arc};
@@ -131,7 +132,7 @@ impl Events {
                         let this = self.clone();
                         unanswered.spawn(async move {
                             for one in charge.acks.await.unserved {
-                                this.shared.redispatch(&message, one).await;
+                                this.shared.redispatch(&message, one, MemberChoice::Overflow).await;
                             }
                         });
                     }

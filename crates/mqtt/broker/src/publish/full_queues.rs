@@ -42,7 +42,7 @@ impl QueueCheck {
     }
 
     #[inline]
-    pub(super) fn is_needed(&self, message: &Message) -> bool {
+    pub(crate) fn is_needed(&self, message: &Message) -> bool {
         message.qos > QoS::AtMostOnce && (self.rejects() || self.peers.leads_to_filling_queue(&message.topic))
     }
 
@@ -71,7 +71,7 @@ impl QueueCheck {
 
     /// Returns whether a subscriber's queue is full, or `None` if an inbox group does not respond. This node's clean
     /// sessions count only under the policy `reject`.
-    pub(super) async fn is_any_full(&self, publisher: &ClientId, message: &Arc<Message>) -> Option<bool> {
+    pub(crate) async fn is_any_full(&self, publisher: &ClientId, message: &Arc<Message>) -> Option<bool> {
         let bytes = counted_bytes(message);
         if self.rejects() && self.is_any_clean_session_full(publisher, message, bytes).await {
             return Some(true);

@@ -102,7 +102,7 @@ pub struct Publisher {
     shared: Arc<SharedDispatcher>,
     retained: Arc<Retained>,
     inbox_writer: Arc<InboxWriter>,
-    queue_check: Arc<QueueCheck>,
+    pub(crate) queue_check: Arc<QueueCheck>,
     pub(crate) point_to_point: Arc<PointToPoint>,
     pub(crate) locator: Arc<Locator>,
     /// Starts at a random value, so that the message ids of different nodes do not collide. It stays below the ids

@@ -141,14 +141,16 @@ impl Publisher {
             }
             is_located
         };
+        let client_hash = self.member_hash(from, &message.topic);
         let mut fan_out =
-            self.peers.plan_narrowed_fan_out(&message.topic, message.qos, from.client_hash(), fields, &narrow)?;
+            self.peers.plan_narrowed_fan_out(&message.topic, message.qos, client_hash, fields, &narrow)?;
+        fan_out.local.client_hash = client_hash;
 
-        // Another node may publish this will or republished message again. Both nodes must then choose the same members
+        // Another node may publish this republished message again. Both nodes must then choose the same members
         // of shared subscriptions, so the choice is made by hashing a key.
         if let Some(key) = self.affinity_key(from) {
             let plan_by_key = self.peers.plan_event_fan_out(&message.topic, &key, fields);
-            fan_out = with_shared_destinations(fan_out, plan_by_key, from.client_hash());
+            fan_out = with_shared_destinations(fan_out, plan_by_key, client_hash);
         }
 
         // The client that a pattern route names may not be subscribed. If the publisher is told whether its message
@@ -181,17 +183,23 @@ impl Publisher {
         true
     }
 
-    /// Returns the key whose hash chooses the members of shared subscriptions. Only a republished message and a will
-    /// have one, because another node may repeat them. The key has the type `ClientId` because the planner hashes that.
+    /// Returns the hash from which the members of shared subscriptions are chosen.
+    #[inline]
+    fn member_hash<O: Origin>(&self, from: &O, topic: &str) -> u64 {
+        let is_status = from.is_will() || from.connection().is_some_and(|connection| connection.has_will_on(topic));
+        if is_status { self.config.shared_strategy.status_hash(from.client_id().as_str()) } else { from.client_hash() }
+    }
+
+    /// Returns the key whose hash chooses the members of shared subscriptions. Only a republished message has one,
+    /// because another node may repeat it. The key has the type `ClientId` because the planner hashes that.
     fn affinity_key<O: Origin>(&self, from: &O) -> Option<ClientId> {
-        match from.republished_id() {
-            Some(_) if self.config.shared_strategy == Strategy::HashOfClient => Some(from.client_id().clone()),
-            // Hashing each message's own id spreads a sink's messages over the members.
-            Some(id) => ClientId::new(&id.to_string()).ok(),
-            // `is_will_id` is true for an id that is marked as the deduplication id of a will.
-            None if from.will_id().is_some_and(is_will_id) => Some(from.client_id().clone()),
-            None => None,
+        let id = from.republished_id()?;
+        if self.config.shared_strategy == Strategy::HashOfClient {
+            return Some(from.client_id().clone());
         }
+
+        // Hashing each message's own id spreads a sink's messages over the members.
+        ClientId::new(&id.to_string()).ok()
     }
 
     /// Keeps a reconnected client's message from overtaking the will of its previous connection. Returns a future if a
@@ -561,7 +569,6 @@ fn mark_source_or_will<O: Origin>(from: &O, fan_out: &mut FanOut) {
     if from.is_source() {
         // Recipients recognize a source by its client hash. The planner sets the hash only for shared subscriptions, so
         // set it for every destination here.
-        fan_out.local.client_hash = from.client_hash();
         fan_out.peers.iter_mut().for_each(|(_, delivery)| delivery.client_hash = from.client_hash());
     }
 

@@ -1,4 +1,4 @@
-//! Sends every copy of a QoS 2 will or republished message to the same shared destinations, which keep only the first.
+//! Sends every copy of a republished message to the same shared destinations, which keep only the first.
 
 use rollcall_contracts::{FanOut, NodeDelivery};
 

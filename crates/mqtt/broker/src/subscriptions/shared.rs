@@ -268,7 +268,8 @@ impl SharedGroups {
         let next_turn = || group.round_robin_counter.fetch_add(1, Ordering::Relaxed);
 
         // The search for a member starts at `start_index`, taken modulo `count`.
-        let start_index = match self.strategy {
+        let strategy = self.strategy.for_hash(client_hash);
+        let start_index = match strategy {
             Strategy::RoundRobin => next_turn(),
             // Drawing again keeps the member after a slow one from getting that one's share too.
             Strategy::Random => {
@@ -289,7 +290,7 @@ impl SharedGroups {
         // On the first attempt, skip ahead to a member that has capacity. A retry does not, because that could choose
         // the same member again, whose queue is full. `HashOfClient` does not either, because it ignores the load.
         if tried == 0
-            && self.strategy != Strategy::HashOfClient
+            && strategy != Strategy::HashOfClient
             && let Some(step) = group.steps_to_available_member(start_index, qos)
         {
             // Advance the counter past the skipped members. Otherwise the member after a slow one would also get the

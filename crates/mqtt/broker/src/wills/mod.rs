@@ -58,7 +58,7 @@ use rollcall_contracts::{
     Admission, FanOut, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, RetainedPublisher,
     ScaleOut, UnservedGroup, WritePosition, mutants::Mutant,
 };
-use rollcall_inbox::{Publish, WILL_ID_TAG, counted_bytes, is_will_id};
+use rollcall_inbox::{FeedRange, MemberChoice, Publish, WILL_ID_TAG, counted_bytes, is_will_id};
 use rollcall_presence::FeedEntry;
 use rollcall_routing::{IgnoreConditions, hash_of_client};
 use rollcall_session::PublishOutcome;
@@ -80,7 +80,7 @@ const EPOCH_BITS: u32 = 40;
 #[derive(Clone)]
 enum WillScope {
     NonShared,
-    Shared { _guard: Arc<DropGuard> },
+    Shared { place: FeedRange, _guard: Arc<DropGuard> },
     All,
 }
 
@@ -230,7 +230,8 @@ impl Wills {
 
         if target_client(&will.topic).is_some() || self.may_match_shared(&entry.client_id, &will.topic) {
             let done = CancellationToken::new();
-            let scope = WillScope::Shared { _guard: Arc::new(done.clone().drop_guard()) };
+            let place = FeedRange { partition, after: entry.position.previous(), through: entry.position };
+            let scope = WillScope::Shared { place, _guard: Arc::new(done.clone().drop_guard()) };
             self.deliver_to(&entry.client_id, will, id_of(partition, entry), scope);
 
             if !Mutant::WillConfirmedEarly.is_on() {
@@ -294,7 +295,7 @@ impl Wills {
 
     /// Returns `None`, without having delivered the will, if conditions must be evaluated first.
     fn try_deliver(&self, client_id: &ClientId, fields: &MessageFields<'_>, id: u64, scope: &WillScope) -> Option<()> {
-        let client_hash = hash_of_client(client_id.as_str());
+        let client_hash = self.shared.strategy.status_hash(client_id.as_str());
         let message = fields.message();
         let mut slow = Backpressure::default();
         if matches!(scope, WillScope::NonShared) {
@@ -306,11 +307,7 @@ impl Wills {
 
         self.delivery.can_route(&message.topic, fields).then_some(())?;
 
-        let spread = if is_will_id(id) {
-            self.peers.plan_event_fan_out(&message.topic, client_id, fields)
-        } else {
-            self.peers.plan_fan_out(&message.topic, message.qos, client_hash, fields)
-        };
+        let spread = self.peers.plan_fan_out(&message.topic, message.qos, client_hash, fields);
         let mut spread = if_complete(fields, spread)?.with_message_id(id).with_publisher(client_id);
         spread.local.client_hash = client_hash;
         spread.local.plain &= matches!(scope, WillScope::All);
@@ -318,11 +315,16 @@ impl Wills {
         let unserved = self.delivery.deliver(message, fields, None, &spread.local, &mut slow).unserved;
         self.track_until_ordered(client_id, message);
 
+        let overflow = match scope {
+            WillScope::Shared { place, .. } => MemberChoice::OverflowOfWill(*place),
+            WillScope::NonShared | WillScope::All => MemberChoice::Overflow,
+        };
         let dispatch = |group: UnservedGroup, preferred: Option<(Destination, u64)>| {
             self.shared.enqueue_guarded(
                 message,
                 group,
                 preferred,
+                overflow,
                 Box::new((self.in_flight.begin(client_id), scope.clone())),
             )
         };

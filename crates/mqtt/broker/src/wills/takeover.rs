@@ -149,6 +149,12 @@ impl Wills {
         will: &Arc<Message>,
         identity: TakeoverWill,
     ) -> bool {
+        // Only the feed's path can skip a queue at the end of the storage, and tell its subscriber.
+        let queues = &self.publisher.queue_check;
+        if queues.is_needed(will) && queues.is_any_full(client_id, will).await == Some(true) {
+            return false;
+        }
+
         let origin = ConnectionlessOrigin { incarnation, client_id: client_id.clone(), will: Some(identity) };
         let verdict = self.publisher.dispatch(&origin, will, true).outcome().await;
         self.send_ordering_marker(client_id, &will.topic, will.qos).await;

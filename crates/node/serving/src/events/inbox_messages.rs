@@ -1,8 +1,8 @@
 //! Turns feed entries into the messages of an inbox group that this node leads.
 
 use rollcall_broker::{Broker, Events, Wills};
-use rollcall_contracts::{EventKind, FeedEvent, InboxLog as _};
-use rollcall_inbox::{InboxMaintenance, InboxState, Outcome, Publish};
+use rollcall_contracts::{EventKind, EventsGap, FeedEvent, InboxLog as _, MissingEvents};
+use rollcall_inbox::{InboxMaintenance, InboxState, Outcome, Publish, Recipients};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::Replication;
 use rollcall_types::{ClusterTime, GroupId, InboxGroup, PartitionId};
@@ -38,11 +38,13 @@ impl TopicInterest {
 }
 
 impl LedInboxes {
-    /// Returns the entries that a subscription of the group may want, each with its message if that has recipients.
+    /// Returns the entries that a subscription of the group may want, each with its message if that has recipients. Wills
+    /// go to shared subscriptions only if `is_repeated_for_shares`.
     pub(crate) async fn messages_for<'a>(
         &self,
         partition: PartitionId,
         entries: &[&'a FeedEntry],
+        is_repeated_for_shares: bool,
     ) -> Option<Vec<(&'a FeedEntry, Option<Publish>)>> {
         let wanted: Vec<(&FeedEntry, TopicInterest)> = self.inspect(|state, _| {
             let in_event = |kind: EventKind| TopicInterest::in_event(state, kind.topic());
@@ -59,6 +61,9 @@ impl LedInboxes {
                 // Every group reads every alert, and its kind is known only after decoding it.
                 Transition::Alert(_) if !*wants_alerts => TopicInterest::default(),
                 Transition::Alert(_) => EventKind::of(entry).map(in_event).unwrap_or_default(),
+                Transition::WillDue(will) | Transition::WillReissued(will) if is_repeated_for_shares => {
+                    TopicInterest::in_event(state, &will.message.topic)
+                }
                 Transition::WillDue(will) | Transition::WillReissued(will) => {
                     TopicInterest::in_will(state, &will.message.topic)
                 }
@@ -75,10 +80,18 @@ impl LedInboxes {
 
         let mut messages = Vec::with_capacity(wanted.len());
         for (entry, interest) in wanted {
-            messages.push((entry, self.publish_for(partition, entry, interest).await));
+            messages.push((entry, self.publish_for(partition, entry, interest, is_repeated_for_shares).await));
         }
 
         Some(messages)
+    }
+
+    pub(crate) fn gap_notice(&self, missing: Option<MissingEvents>) -> Option<Publish> {
+        let mut notice = self.broker.events.gap_message_for_inboxes(missing);
+
+        // The missed events may have passed any condition.
+        notice.to.conditions = self.inspect(|state, _| state.conditions_for(EventsGap::TOPIC))?;
+        Some(notice)
     }
 
     /// Returns true if a subscription of the group matches one of these events.
@@ -90,7 +103,13 @@ impl LedInboxes {
     }
 
     /// Builds the message for a will or an event, if it has recipients in this group.
-    async fn publish_for(&self, partition: PartitionId, entry: &FeedEntry, interest: TopicInterest) -> Option<Publish> {
+    async fn publish_for(
+        &self,
+        partition: PartitionId,
+        entry: &FeedEntry,
+        interest: TopicInterest,
+        is_repeated_for_shares: bool,
+    ) -> Option<Publish> {
         let (mut publish, is_will) = if let Some(will) = entry.transition.will() {
             let message = self.broker.wills.message_if_authorized(&entry.client_id, will)?;
             (Wills::message_for_inboxes(partition, entry, &message), true)
@@ -105,7 +124,10 @@ impl LedInboxes {
             let mut to = events.recipients_in_group(self.group, &publish.message, &entry.client_id, is_will).await;
             to.plain |= interest.plain;
 
-            if is_will {
+            if is_will && is_repeated_for_shares {
+                Recipients { shared: to.shared, choice: to.choice, .. } =
+                    events.shares_of_will(&publish.message, &entry.client_id).await;
+            } else if is_will {
                 to.shared.clear();
             }
 

@@ -189,15 +189,10 @@ impl FeedIngester {
         let read = self.read(partition, cursor, poll_until).await?;
         let IngestBatch { entries, through } = IngestBatch::from_read(&read, cursor);
         if read.gap {
-            let topic = EventsGap::TOPIC;
-            let (plain, conditions) =
-                self.inboxes.inspect(|state, _| (state.has_plain_match(topic), state.conditions_for(topic)))?;
-            if plain || !conditions.is_empty() {
-                let missing = MissingEvents { partition, from: Some(cursor), to: through };
-                let mut gap = self.inboxes.broker.events.gap_message_for_inboxes(missing);
-                // The missed events may have passed any condition.
-                gap.to.conditions = conditions;
-                take.messages.push(gap);
+            let notice = self.inboxes.gap_notice(Some(MissingEvents { partition, from: Some(cursor), to: through }))?;
+            let has_plain_match = self.inboxes.inspect(|state, _| state.has_plain_match(EventsGap::TOPIC))?;
+            if has_plain_match || !notice.to.conditions.is_empty() {
+                take.messages.push(notice);
             }
 
             metrics::counter!(FEED_GAPS).increment(1);
@@ -241,7 +236,7 @@ impl FeedIngester {
             })?;
         }
 
-        for (entry, publish) in self.inboxes.messages_for(partition, &entries).await? {
+        for (entry, publish) in self.inboxes.messages_for(partition, &entries, false).await? {
             if entry.transition.will().is_some() {
                 take.closed_connections.push((entry.client_id.clone(), entry.epoch));
             }

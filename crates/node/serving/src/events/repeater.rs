@@ -4,7 +4,7 @@
 
 use crate::events::inbox_messages::LedInboxes;
 use rollcall_contracts::{EventKind, repeated_event, repeated_will};
-use rollcall_inbox::{FeedRange, InboxMaintenance, Publish, Repetition, RepetitionStep, ResyncKind};
+use rollcall_inbox::{FeedRange, FeedSubscriber, InboxMaintenance, Publish, Repetition, RepetitionStep, ResyncKind};
 use rollcall_presence::{ClientSelection, FeedEntry};
 use rollcall_raft::ResyncPage;
 use rollcall_types::{FeedPosition, PartitionId, QoS, formats};
@@ -95,11 +95,13 @@ impl<'a> Repeater<'a> {
         let entries = page.found.clients.iter().filter_map(|(_, entry)| entry.as_deref());
         let entries = Vec::from_iter(entries.filter(|entry| is_repeated(entry, step.missed)));
 
-        let messages = self.inboxes.messages_for(self.partition, &entries).await?;
+        let has_shares = step.subscribers.iter().any(|one| matches!(one, FeedSubscriber::Share(_)));
+        let messages = self.inboxes.messages_for(self.partition, &entries, has_shares).await?;
         let messages = messages.into_iter().filter_map(|(entry, publish)| marked(entry, publish?)).collect();
         let next = page.found.clients.last().filter(|_| !page.found.is_complete).map(|(id, _)| id.clone());
 
-        self.inboxes.propose(InboxMaintenance::Repeat(Box::new(Repetition { step, next, messages }))).await.map(drop)
+        let repetition = Repetition { step, next, notice: self.inboxes.gap_notice(None)?, messages };
+        self.inboxes.propose(InboxMaintenance::Repeat(Box::new(repetition))).await.map(drop)
     }
 }
 

@@ -65,7 +65,10 @@ impl Budget<'_> {
                     let inbox = self.stored.inboxes.get(**slot);
                     inbox.map(|inbox| MemberChoice::score(hash, &inbox.client_id))
                 }),
-                MemberChoice::RoundRobin | MemberChoice::Transferred | MemberChoice::Overflow => {
+                MemberChoice::RoundRobin
+                | MemberChoice::Transferred
+                | MemberChoice::Overflow
+                | MemberChoice::OverflowOfWill(_) => {
                     let next = self.stored.round_robin_cursors.get(filter).map_or(0, |last| last.wrapping_add(1));
                     members.range(next..).chain(members.range(..next)).find(takes)
                 }
@@ -81,7 +84,7 @@ impl Budget<'_> {
         let has_room = |inbox: &Inbox| self.has_capacity(inbox, delivery, Allowance::Normal);
         match choice {
             MemberChoice::RoundRobin | MemberChoice::ByHash(_) => any(&has_room),
-            MemberChoice::Overflow => any(&has_room).or_else(|| any(&|_| true)),
+            MemberChoice::Overflow | MemberChoice::OverflowOfWill(_) => any(&has_room).or_else(|| any(&|_| true)),
             MemberChoice::Transferred => among(&members.connected, &|inbox| !self.spare_capacity(inbox).is_empty())
                 .or_else(|| any(&|inbox| !self.transfer_capacity(inbox).is_empty())),
         }
@@ -114,6 +117,9 @@ impl Budget<'_> {
 
         let (messages, bytes) = inbox.usage();
         let share = self.share_of_reserve(inbox).max(bytes.saturating_add(self.free_in_pool(inbox)));
+
+        // A move adds nothing to the shared storage, and at its end only a move lets a backlog be read and freed.
+        let share = if self.stored.has_format_11() { share.max(TRANSFER_MAX.bytes) } else { share };
         let bytes_max = self.limits_of(inbox).bytes.min(share) / 2;
         Capacity {
             messages: TRANSFER_QUEUE_MAX.saturating_sub(messages),

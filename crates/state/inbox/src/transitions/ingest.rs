@@ -1,6 +1,7 @@
 //! Copies messages from other logs, and repeats the newest wills and events for the subscribers that have missed some.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use rollcall_types::{Epoch, PartitionId};
 
@@ -8,10 +9,12 @@ use super::publish::delivery_with_options;
 use crate::command::{Ingest, IngestSource, Publish, Repetition};
 use crate::missed::{FeedRange, FeedSubscriber, GAP_TOPIC, RepetitionStep};
 use crate::outcome::{EndedSession, Outcome};
-use crate::parts::delivery::Delivery;
-use crate::parts::inbox::Slot;
+use crate::parts::delivery::{Delivery, Labels};
+use crate::parts::inbox::{Inbox, Slot};
+use crate::parts::options::Options;
 use crate::query::LogPosition;
-use crate::recipients::Recipients;
+use crate::queues::NO_DEDUPLICATION_ID;
+use crate::recipients::{MemberChoice, Recipients};
 use crate::spool::resync::ResyncKind;
 use crate::state::InboxState;
 
@@ -94,7 +97,13 @@ impl InboxState {
             FeedSubscriber::Session(id) => {
                 self.inbox_of(id).is_none_or(|(_, inbox)| budget.has_room_for_repetition(inbox))
             }
-            FeedSubscriber::Share(filter) => !self.stored.parked.contains_key(filter) && budget.has_room_for_event(0),
+            // An offline member's page can move to a connected one in another group.
+            FeedSubscriber::Share(filter) => {
+                let has_room = |inbox: &Inbox| inbox.queue.len() == 0 || budget.has_room_for_repetition(inbox);
+                let mut members =
+                    self.members_of([filter]).filter_map(|(slot, _)| self.stored.inboxes.get(slot)).peekable();
+                !self.stored.parked.contains_key(filter) && (members.peek().is_none() || members.any(has_room))
+            }
         };
 
         self.stored.missed.next_step(partition, has_room, SUBSCRIBERS_PER_PAGE_MAX)
@@ -106,20 +115,18 @@ impl InboxState {
         }
 
         // The other subscribers get a notice with the range, from the batch that passes the gap.
-        let mut shares = Vec::new();
-        self.routing.filters.shared.for_each_match(GAP_TOPIC, |filter, ()| shares.push(filter.clone()));
-        shares.iter().for_each(|filter| self.notify_members_of_gap(filter));
+        self.gap_shares().iter().for_each(|filter| self.schedule_notices(filter));
     }
 
     /// Any member may hold the state that the missed messages would have changed.
-    pub(super) fn notify_members_of_gap(&mut self, filter: &str) {
+    pub(super) fn schedule_notices(&mut self, filter: &str) {
         let Some(members) = self.routing.filters.members(filter) else { return };
-        for slot in members.connected.keys().chain(members.offline.keys()) {
-            self.queues.record_missed_event(&mut self.stored, *slot);
-        }
+        let slots = members.connected.keys().chain(members.offline.keys());
+        let inboxes = slots.filter_map(|slot| self.stored.inboxes.get(*slot));
+        self.stored.missed.unnotified.extend(inboxes.map(|inbox| inbox.client_id.clone()));
     }
 
-    pub(crate) fn repeat(&mut self, Repetition { step, next, messages }: &Repetition, position: LogPosition) {
+    pub(crate) fn repeat(&mut self, Repetition { step, next, notice, messages }: &Repetition, position: LogPosition) {
         let mut is_for_all = false;
         let mut slots = BTreeSet::new();
         let mut shares = BTreeSet::new();
@@ -132,20 +139,65 @@ impl InboxState {
             }
         }
 
-        for (publish, position) in messages.iter().zip(position.onwards()) {
+        let gap_shares = if is_for_all { self.gap_shares() } else { Vec::new() };
+        let members = self.members_of(shares.iter().copied().chain(&gap_shares)).map(|(slot, _)| slot);
+        self.notify_of_gap(members.chain(slots.iter().copied()).collect(), notice, position);
+
+        for (publish, position) in messages.iter().zip(position.onwards().skip(1)) {
             if self.has_returned(publish) {
                 continue;
             }
 
+            if is_for_all {
+                self.fan_out_or_orphan(publish, position, Some(step.missed));
+                continue;
+            }
+
+            // The limits are ignored. A page that fits only in part would be missed again, and might never end.
             if publish.to.plain && !slots.is_empty() {
                 self.repeat_for_sessions(publish, &slots, position);
             }
 
-            let shared = publish.to.shared.iter().filter(|filter| is_for_all || shares.contains(filter)).cloned();
-            let to =
-                Recipients { plain: publish.to.plain && is_for_all, shared: shared.collect(), ..publish.to.clone() };
-            self.fan_out_or_orphan(&Publish { to, ..publish.clone() }, position, Some(step.missed));
+            let shared = publish.to.shared.iter().filter(|filter| shares.contains(filter)).cloned();
+            self.repeat_for_shares(publish, shared.collect(), position);
         }
+    }
+
+    /// Queues the notice in those of the inboxes that still need one.
+    fn notify_of_gap(&mut self, mut slots: BTreeSet<Slot>, notice: &Publish, position: LogPosition) {
+        let unnotified = &mut self.stored.missed.unnotified;
+        slots.retain(|slot| self.stored.inboxes.get(*slot).is_some_and(|inbox| unnotified.remove(&inbox.client_id)));
+        if slots.is_empty() {
+            return;
+        }
+
+        let mut matches = Vec::new();
+        self.find_matches(notice, &mut matches);
+        matches.extend(self.members_of(&self.gap_shares()).map(|(slot, options)| (slot, options.clone())));
+
+        let published = Delivery::new(&notice.message, position, self.stored.time);
+        for (slot, options) in matches.into_iter().filter(|(slot, one)| !one.is_suspended && slots.remove(slot)) {
+            // Without the shared subscription's filter, the notice does not move to another member.
+            let labels = options.labels.and_then(|labels| Labels::of(&labels.subscription_ids, None));
+            let delivery = published.with_options(options.qos.min(notice.message.qos), false, labels.clone());
+            let delivery = delivery.unwrap_or_else(|| published.at_qos_0(false, labels.as_deref()));
+            self.queues.append(&mut self.stored, slot, delivery, NO_DEDUPLICATION_ID);
+        }
+    }
+
+    /// Returns the shared subscriptions that match gap notices.
+    fn gap_shares(&self) -> Vec<Arc<str>> {
+        let mut shares = Vec::new();
+        self.routing.filters.shared.for_each_match(GAP_TOPIC, |filter, ()| shares.push(filter.clone()));
+        shares
+    }
+
+    fn members_of<'a>(
+        &'a self,
+        filters: impl IntoIterator<Item = &'a Arc<str>>,
+    ) -> impl Iterator<Item = (Slot, &'a Options)> {
+        let shares = filters.into_iter().filter_map(|filter| self.routing.filters.members(filter));
+        shares.flat_map(|all| all.connected.iter().chain(&all.offline)).map(|(slot, options)| (*slot, options))
     }
 
     /// Returns true if a later connection of the will's client has published, which the will would contradict. The will
@@ -155,7 +207,6 @@ impl InboxState {
         self.stored.epochs.get(client_id).is_some_and(|latest| latest.0 > epoch.0.saturating_add(1))
     }
 
-    /// Ignores the limits. A page that fits only in part would be missed again, and the repetition might never end.
     fn repeat_for_sessions(&mut self, publish: &Publish, slots: &BTreeSet<Slot>, position: LogPosition) {
         let published = Delivery::new(&publish.message, position, self.stored.time);
         let mut matches = Vec::new();
@@ -169,5 +220,13 @@ impl InboxState {
                 None => {}
             }
         }
+    }
+
+    fn repeat_for_shares(&mut self, publish: &Publish, shared: Vec<Arc<str>>, position: LogPosition) {
+        let addressed =
+            |shared, choice| Publish { to: Recipients { shared, choice, ..Recipients::default() }, ..publish.clone() };
+
+        let unserved = self.fan_out(&addressed(shared, publish.to.choice), position, None).unserved;
+        self.fan_out_or_orphan(&addressed(unserved, MemberChoice::Transferred), position, None);
     }
 }

@@ -81,7 +81,8 @@ impl InboxState {
             }
         }
 
-        let queued = self.fan_out(publish, position, None);
+        let feed = if let MemberChoice::OverflowOfWill(range) = publish.to.choice { Some(range) } else { None };
+        let queued = self.fan_out(publish, position, feed);
 
         // `Outcome::Unmatched` exists only in storage format 8 and later.
         let is_unmatched = queued.inboxes == 0 && self.stored.has_format_8() && !self.has_subscriber(publish);
@@ -189,8 +190,11 @@ impl InboxState {
 
             // An orphan is stored if there is space to park it, or if the policy `reject` of older formats lets it
             // exceed the limits. A transferred message was accepted earlier and is only being moved, so it is always stored.
+            // Wills and events must leave the reserve to new sessions.
+            let takes_reserve =
+                feed.is_some() && self.stored.has_format_11() && !self.budget().has_room_for_event(delivery.bytes);
             let may_store_orphan = publish.to.choice == MemberChoice::Transferred
-                || self.budget().may_park(&filter, &delivery)
+                || (self.budget().may_park(&filter, &delivery) && !takes_reserve)
                 || (!self.stored.has_format_11() && self.may_exceed_limits(self.stored.policy, incoming, &delivery));
             if may_store_orphan {
                 self.queues.store_orphan(&mut self.stored, delivery);
@@ -226,7 +230,12 @@ impl InboxState {
 
     /// Queues the message in each inbox with a matching non-shared subscription, and for one member of each shared
     /// subscription that `publish.to` lists. The result names the shared subscriptions for which no member was found.
-    fn fan_out(&mut self, publish: &Publish, position: LogPosition, feed: Option<FeedRange>) -> EnqueueResult {
+    pub(super) fn fan_out(
+        &mut self,
+        publish: &Publish,
+        position: LogPosition,
+        feed: Option<FeedRange>,
+    ) -> EnqueueResult {
         // Each shared subscription has one recipient. `enqueue_for_non_shared` replaces the 1 with its own count.
         let incoming = IncomingMessage { message: &publish.message, id: publish.id, feed, recipients: 1 };
         let published = Delivery::new(&publish.message, position, self.stored.time);
@@ -317,7 +326,7 @@ impl InboxState {
 
         let Some((slot, options)) = self.budget().choose_member(filter, choice, published) else {
             // A suspended member is the last resort, once the publisher's node has found no other one with capacity.
-            let keeping = self.routing.filters.keeping_member(filter).filter(|_| choice == MemberChoice::Overflow);
+            let keeping = self.routing.filters.keeping_member(filter).filter(|_| choice.is_overflow());
             let keeping = keeping
                 .map(|(slot, options)| (slot, delivery_with_options(published, incoming.message, options.clone())));
             match keeping {
@@ -404,16 +413,18 @@ impl InboxState {
             // The queue is full, so either its oldest messages or the new message are dropped.
             let has_freed_space =
                 policy == Some(QueuePolicy::DropOldest) && self.drop_oldest_for(slot, &delivery, allowance);
-            if has_freed_space {
+            let is_repeated = if has_freed_space {
                 self.queues.append(&mut self.stored, slot, delivery, incoming.id);
                 queued.inboxes += 1;
+                false
             } else {
                 self.queues.count_drop(&mut self.stored, slot, &delivery);
-                self.record_miss(Some(slot), &delivery, incoming);
-            }
+                self.record_miss(Some(slot), &delivery, incoming)
+            };
 
-            // A subscriber to `$events/` or to alerts is notified that it has missed a message.
-            if incoming.is_event() {
+            // A subscriber to `$events/` or to alerts is notified that it has missed a message. A repetition begins with
+            // its own notice.
+            if incoming.is_event() && !is_repeated {
                 self.queues.record_missed_event(&mut self.stored, slot);
             }
         }
@@ -441,7 +452,8 @@ impl InboxState {
         let is_below_half = budget.is_below_half(kept, delivery.bytes.into());
         if !budget.fits(kept, delivery.bytes.into()) && !self.may_exceed_limits(policy, incoming, &delivery) {
             self.queues.count_drop(&mut self.stored, slot, &delivery);
-            return self.record_miss(Some(slot), &delivery, incoming);
+            self.record_miss(Some(slot), &delivery, incoming);
+            return;
         }
 
         queued.inboxes += 1;
@@ -464,29 +476,30 @@ impl InboxState {
         }
     }
 
-    /// Schedules the repetition of a dropped will or event, unless an operator has chosen a policy that drops.
-    fn record_miss(&mut self, slot: Option<Slot>, delivery: &Delivery, incoming: IncomingMessage<'_>) {
-        let Some((kind, range)) = incoming.missed().filter(|_| self.stored.has_format_11()) else { return };
+    /// Schedules the repetition of a dropped will or event, unless an operator has chosen a policy that drops. Returns
+    /// true if it has done so.
+    fn record_miss(&mut self, slot: Option<Slot>, delivery: &Delivery, incoming: IncomingMessage<'_>) -> bool {
+        let Some((kind, range)) = incoming.missed().filter(|_| self.stored.has_format_11()) else { return false };
         let inbox = slot.and_then(|slot| self.stored.inboxes.get(slot));
         let policy = inbox.map_or(self.stored.policy, |inbox| self.budget().policy_of(inbox));
         if delivery.is_qos_0() || policy.is_none_or(QueuePolicy::drops) {
-            return;
+            return false;
         }
 
         let subscriber = match (delivery.shared(), inbox) {
             (Some(filter), _) => FeedSubscriber::Share(filter.clone()),
             (None, Some(inbox)) => FeedSubscriber::Session(inbox.client_id.clone()),
-            (None, None) => return,
+            (None, None) => return false,
         };
+
+        match &subscriber {
+            FeedSubscriber::Share(filter) => self.schedule_notices(filter),
+            FeedSubscriber::Session(client_id) => _ = self.stored.missed.unnotified.insert(client_id.clone()),
+            FeedSubscriber::All => {}
+        }
+
         self.stored.missed.record(subscriber, kind, range);
-
-        if let Some(filter) = delivery.shared() {
-            self.notify_members_of_gap(filter);
-        }
-
-        if let Some(slot) = slot.filter(|_| kind == ResyncKind::Wills) {
-            self.queues.record_missed_event(&mut self.stored, slot);
-        }
+        true
     }
 
     /// Returns true if the message may enter a full queue. Unless the policy drops, the publisher's node checks for space

@@ -210,7 +210,8 @@ fn after_a_missed_will() -> World {
 
 fn repetition(step: RepetitionStep, next: Option<&str>, payload: &str) -> InboxMaintenance {
     let will = Publish { publisher: Some((client("car"), Epoch(7))), ..publish("t", payload, AtLeastOnce) };
-    InboxMaintenance::Repeat(Repetition { step, next: next.map(client), messages: vec![will] }.into())
+    let notice = publish("$events/gap", "gap", AtLeastOnce);
+    InboxMaintenance::Repeat(Repetition { step, next: next.map(client), notice, messages: vec![will] }.into())
 }
 
 fn empty_queue(world: &mut World, name: &str) {
@@ -238,6 +239,37 @@ fn a_missed_will_is_repeated_once_to_its_subscriber_alone_when_that_has_room() {
     assert_eq!([world.inbox("a"), world.inbox("b")].map(|all| all.split_whitespace().count()), [2, 0]);
     assert!(!world.state.has_missed(PartitionId(2)));
     hold_in(11, "repetition-log", &[("log", world.log[world.log.len() - 2..].to_vec())]);
+}
+
+#[test]
+fn one_gap_notice_precedes_the_repeated_wills() {
+    for qos in [AtMostOnce, AtLeastOnce] {
+        let mut world = after_a_missed_will();
+        empty_queue(&mut world, "a");
+        let attachment = world.attach(connection("a", 3)).attachment;
+        world.subscribe(attachment, subscription("$events/gap", qos));
+
+        for (next, payload) in [(Some("car"), "first"), (None, "second")] {
+            let step = world.state.next_repetition(PartitionId(2)).unwrap();
+            world.housekeep(repetition(step, next, payload));
+        }
+
+        let items = world.items(Reader::Client(client("a")));
+        let payloads = Vec::from_iter(items.iter().map(|item| world.message(item.message.unwrap()).payload.clone()));
+        assert_eq!(payloads, ["gap", "first", "second"].map(str::as_bytes));
+        assert_eq!(items[0].qos, qos);
+    }
+}
+
+#[test]
+fn a_member_takes_a_backlog_in_large_steps_at_the_end_of_the_storage() {
+    let mut world = world();
+    world.subscriber("worker", "$share/g/t");
+    world.housekeep(storage(STORAGE_BYTES));
+
+    let answer = world.answer(Query::MemberCapacity("$share/g/t".into()));
+    let InboxQueryResponse::MemberCapacity(capacity) = answer else { panic!("{answer:?}") };
+    assert!(capacity.connected.bytes >= STORAGE_BYTES, "{capacity:?}");
 }
 
 #[test]

@@ -1,17 +1,18 @@
 //! A persistent session that has missed wills or events gets a gap notice, and then each client's newest ones.
 #![allow(clippy::unwrap_used)]
 
-use rollcall_contracts::EventsGap;
+use rollcall_contracts::{EventsGap, InboxLog as _};
 use rollcall_proto::Kind;
 use rollcall_raft::GroupsConfig;
 use rollcall_test_simulation::script::{Calls, Check, Client, Cluster, Connect, Setup, ensure, passes};
-use rollcall_types::QoS::AtLeastOnce;
+use rollcall_types::{InboxGroup, QoS::AtLeastOnce};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 const FILTERS: [&str; 4] = ["status/#", "$events/client_connected", "$events/client_disconnected", EventsGap::TOPIC];
 const CHECK_INTERVAL_MS: u64 = 500;
 const CHECKS_MAX: usize = 40;
+const STORAGE_BYTES: u64 = 200_000;
 
 fn subscribe(c: &mut Cluster, node: u64, id: &str, filters: &[&str]) -> Client {
     let backend = c.connect(node, Connect::persistent(id));
@@ -21,6 +22,14 @@ fn subscribe(c: &mut Cluster, node: u64, id: &str, filters: &[&str]) -> Client {
 
 fn device(c: &mut Cluster, node: u64, id: &str, will_bytes: usize) -> Client {
     c.connect(node, Connect::clean(id).will(&format!("status/{id}"), &format!("{id:will_bytes$}"), AtLeastOnce))
+}
+
+fn stored_bytes(c: &mut Cluster) -> u64 {
+    c.call(c.inbox_leader(0), |node| async move {
+        let mut bytes = 0;
+        node.replication.inboxes().inspect_if_leader(InboxGroup(0), &mut |state, _| bytes = state.counts().bytes);
+        bytes
+    })
 }
 
 /// Waits until the backend knows that all devices but the last are gone, from both their wills and their events.
@@ -37,6 +46,9 @@ fn expect_status(c: &mut Cluster, backend: &Client, ids: &[String]) -> Check {
         for payload in backend.payloads().into_iter().skip(read) {
             read += 1;
             match serde_json::from_str::<Value>(&payload) {
+                Ok(event) if event["resync"] == true && !has_notice => {
+                    return ensure(false, "an event was repeated before the gap notice");
+                }
                 Ok(event) if event["event"] == "events.gap" => has_notice = true,
                 Ok(event) if event["online"].is_null() => {}
                 Ok(event) => _ = online.insert(event["clientid"].as_str().unwrap().to_owned(), event["online"] == true),
@@ -55,17 +67,36 @@ fn expect_status(c: &mut Cluster, backend: &Client, ids: &[String]) -> Check {
 
 #[test]
 fn the_end_of_the_storage_leaves_no_wrong_status() {
-    let mut setup = Setup { nodes: 3, ..Setup::default() };
-    setup.groups.inbox_limits.group_bytes = 200_000;
+    recovers_from_the_end_of_the_storage(&FILTERS);
+}
 
-    passes(setup, |c| {
-        subscribe(c, 1, "backend", &FILTERS).disconnect();
+#[test]
+fn the_end_of_the_storage_leaves_no_wrong_status_in_a_shared_subscription() {
+    recovers_from_the_end_of_the_storage(&["$share/g/status/#", "$share/g/$events/#"]);
+}
+
+fn recovers_from_the_end_of_the_storage(filters: &'static [&'static str]) {
+    let mut setup = Setup { nodes: 3, ..Setup::default() };
+    setup.groups.inbox_limits.group_bytes = STORAGE_BYTES;
+
+    passes(setup, move |c| {
+        subscribe(c, 1, "backend", filters).disconnect();
 
         let ids = Vec::from_iter((0..30).map(|number| format!("car{number}")));
         for id in &ids {
             device(c, 2, id, 16_000).abort();
             c.run(50);
         }
+
+        // Each of these connections takes over the previous one.
+        let mut twins = Vec::new();
+        for _ in 0..10 {
+            twins.push(device(c, 2, "twin", 16_000));
+            c.run(200);
+        }
+
+        let stored = stored_bytes(c);
+        ensure(stored <= STORAGE_BYTES, format!("wills take {stored} bytes"))?;
 
         // The next leader knows what the backend has missed.
         let leader = c.inbox_leader(0);

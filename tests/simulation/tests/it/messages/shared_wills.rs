@@ -1,9 +1,9 @@
-//! A shared subscription gets a will once, while the partition's leader changes.
+//! A shared subscription gets a will once, and at the member that gets the client's other messages on that topic.
 
 #![allow(clippy::expect_used)]
 
 use rollcall_proto::Kind;
-use rollcall_test_simulation::script::{Calls, Client, Cluster, Connect, Setup, passes};
+use rollcall_test_simulation::script::{Calls, Client, Cluster, Connect, Setup, ensure, passes};
 use rollcall_types::{NodeId, PartitionId, QoS};
 
 fn join_share(c: &mut Cluster) -> Client {
@@ -93,4 +93,43 @@ fn a_will_reaches_a_share_and_the_retained_store_although_all_replicas_restart_b
         c.expect_payloads(&member, &["offline"])?;
         c.expect_payloads(&watcher, &["offline"])
     });
+}
+
+#[test]
+fn one_member_gets_the_will_and_the_messages_on_its_topic() {
+    let kinds: [fn(&str) -> Connect; 2] = [Connect::clean, Connect::persistent];
+    for (connect, qos) in kinds.into_iter().flat_map(|kind| [(kind, QoS::AtLeastOnce), (kind, QoS::ExactlyOnce)]) {
+        passes(Setup { partitions: 2, ..Setup::default() }, move |c: &mut Cluster| {
+            let members = [(4, "a"), (4, "b"), (5, "c"), (5, "d")].map(|(node, id)| c.connect(node, connect(id)));
+            members.iter().for_each(|member| c.subscribe(member, "$share/g/status/#", qos));
+
+            let ids = Vec::from_iter((0..8).map(|number| format!("plug{number}")));
+            for id in &ids {
+                let topic = format!("status/{id}");
+                let device = |c: &mut Cluster, node| {
+                    let device = c.connect(node, Connect::clean(id).will(&topic, &format!("{id} offline"), qos));
+                    c.publish(&device, &topic, &format!("{id} online"), qos);
+                    device
+                };
+
+                // The first connection is taken over, and the second one is lost.
+                let _first = device(c, 4);
+                device(c, 5).abort();
+                c.run(200);
+                let _last = device(c, 1);
+            }
+
+            c.within(5000, "all statuses", |_| members.iter().map(|one| one.payloads().len()).sum::<usize>() >= 40)?;
+            let received = members.map(|member| member.payloads());
+            ensure(received.iter().filter(|one| !one.is_empty()).count() > 1, "one member got every status")?;
+
+            ids.iter().try_for_each(|id| {
+                let of_device =
+                    |all: &Vec<String>| all.iter().filter_map(|one| one.strip_prefix(id)).collect::<String>();
+                let is_whole =
+                    received.iter().any(|all| of_device(all).starts_with(" online offline online offline online"));
+                ensure(is_whole, format!("no member got the statuses of {id} in order: {received:?}"))
+            })
+        });
+    }
 }

@@ -14,7 +14,7 @@ use crate::{
 };
 use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
 use rollcall_contracts::{LeaseGate, Loss, LossReason, LossSubject, PeerPublisher, UnservedGroup};
-use rollcall_inbox::{InboxMaintenance, InboxReadRequest, Outcome, Overflow, Reader};
+use rollcall_inbox::{InboxMaintenance, InboxReadRequest, MemberChoice, Outcome, Overflow, Reader};
 use rollcall_types::LogIndex;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -149,7 +149,9 @@ impl GroupMaintainer {
         join_all(orphans.into_iter().map(|item| async move {
             if let (Some(message), Some(group)) = (item.message, item.shared) {
                 let unserved = UnservedGroup { group, tried: BTreeSet::new(), client_hash: 0 };
-                self.shared.redispatch(&with_remaining_expiry(message, item.expires_in_ms), unserved).await;
+                self.shared
+                    .redispatch(&with_remaining_expiry(message, item.expires_in_ms), unserved, MemberChoice::Overflow)
+                    .await;
             }
         }))
         .await;
