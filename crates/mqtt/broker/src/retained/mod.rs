@@ -217,12 +217,15 @@ impl Retained {
 
         // At QoS 1 and 2, retained messages are copied into a persistent session's inbox. The SUBSCRIBE has listed the
         // filter in `retained_copies`, unless it found that no stored message matches.
-        let may_have_match = match &connection.session.inbox {
-            Some(link) if qos > QoS::AtMostOnce => link.retained_copies.lock().contains_key(&filter),
-            _ => !self.has_no_match_now(connection, &filter),
-        };
-        if may_have_match {
+        let inbox = connection.session.inbox.as_ref().filter(|_| qos > QoS::AtMostOnce);
+        if inbox.is_some_and(|link| !link.retained_copies.lock().contains_key(&filter)) {
+            return;
+        }
+
+        if !self.has_no_match_now(connection, &filter) {
             self.enqueue_request(connection, filter, qos, subscription_id, RetainedPosition::default());
+        } else if let Some(link) = inbox {
+            link.end_retained_copy(&filter);
         }
     }
 
