@@ -25,11 +25,9 @@ const PAGES_PER_WRITE_MAX: usize = 8;
 
 /// Writes past ntex's buffer, which must be empty. Returns how many bytes the kernel has accepted. A pause or an error
 /// is left to the I/O task, which gets the rest.
-pub(crate) fn write_directly(gate: &Rc<Gate>, first: &[u8], second: &[u8]) -> usize {
+pub(crate) fn write_directly(gate: &Rc<Gate>, slices: &[IoSlice<'_>]) -> usize {
     let Some(socket) = gate.socket().filter(|_| matches!(gate.may_write(), Ok(true))) else { return 0 };
-    let slices = [first, second].map(IoSlice::new);
-
-    send((*socket).as_ref(), gate, &slices[..if second.is_empty() { 1 } else { 2 }]).unwrap_or(0)
+    send((*socket).as_ref(), gate, slices).unwrap_or(0)
 }
 
 /// The caller has just checked the lease.

@@ -7,6 +7,7 @@ use super::{
 };
 use rollcall_session::Publish;
 use rollcall_types::{Message, MessageProperties, Protocol, QoS};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 // The flags of the fixed header.
@@ -63,9 +64,10 @@ fn read_topic<'a>(cursor: &mut Cursor<'a>, name_policy: NamePolicy) -> CheckResu
 /// Returns the Topic Alias.
 fn read_properties(cursor: &mut Cursor<'_>, into: &mut MessageProperties) -> CheckResult<Option<u16>> {
     let mut topic_alias = None;
+    let mut pairs = SmallVec::<_, 8>::new();
 
     properties::read(cursor, PropertyContext::Publish, |identifier, value| match (identifier, value) {
-        (_, Value::Pair(name, value)) => into.user.push((name.to_owned(), value.to_owned())),
+        (_, Value::Pair(name, value)) => pairs.push((name, value)),
         (properties::PAYLOAD_FORMAT, Value::Number(format)) => into.utf8_payload = format == 1,
         (properties::MESSAGE_EXPIRY, Value::Number(seconds)) => into.expiry_s = Some(seconds),
         (properties::CONTENT_TYPE, Value::Text(text)) => into.content_type = Some(text.to_owned()),
@@ -75,6 +77,8 @@ fn read_properties(cursor: &mut Cursor<'_>, into: &mut MessageProperties) -> Che
         _ => {}
     })?;
 
+    // Collecting them first gives the list its exact size.
+    into.user = pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
     Ok(topic_alias)
 }
 
