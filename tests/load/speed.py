@@ -11,13 +11,14 @@ import json
 import os
 import signal
 import statistics
+import subprocess
 import sys
 import time
 from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
 
-from interfaces import meter
-from interfaces.cases import CASES, Case, Load
+from interfaces import hot_code, meter
+from interfaces.cases import CASES, HOT_CASES, Case, Load
 from interfaces.meter import Cost
 from interfaces.stage import Meter, Servers, Stage, find_peers, start_peer, start_rollcall
 
@@ -130,6 +131,17 @@ def check_counts(options: argparse.Namespace, cases: list[Case]) -> list[str]:
     ]
 
 
+def record_hot_code(options: argparse.Namespace) -> list[str]:
+    profiles = {}
+    for case in (case for case in CASES if case.name in HOT_CASES):
+        with ExitStack() as stack:
+            servers = start_rollcall(stack, options.program, options.output, case.nodes)
+            profiles[case.name] = run(case.load, SIZE_FACTOR * case.size, servers, hot_code.functions).samples
+
+    hot_code.record(options.program, profiles)
+    return []
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
@@ -139,6 +151,7 @@ def main() -> None:
     add("--rounds", type=int, default=3, help="measurements of each figure; the table has their median")
     add("--count", action="store_true", help="compare the system calls with the recorded ones, and measure no time")
     add("--record", action="store_true", help="count the system calls, and store them")
+    add("--record-hot-code", action="store_true", help="store the functions that a release build places together")
     add("--output", type=Path, default="target/speed", help="the folder for data and logs")
     options = parser.parse_args()
 
@@ -150,8 +163,13 @@ def main() -> None:
 
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        failures = check_counts(options, cases) if options.count or options.record else time_cases(options, cases)
-    except (OSError, RuntimeError) as error:
+        if options.record_hot_code:
+            failures = record_hot_code(options)
+        elif options.count or options.record:
+            failures = check_counts(options, cases)
+        else:
+            failures = time_cases(options, cases)
+    except (OSError, RuntimeError, subprocess.CalledProcessError) as error:
         failures = [str(error) or type(error).__name__]
     except KeyboardInterrupt:
         failures = ["interrupted"]

@@ -1,18 +1,48 @@
-//! Sets `ROLLCALL_LONG_VERSION` to the version, followed by the commit if it is known.
+//! Sets `ROLLCALL_LONG_VERSION` to the version, followed by the commit if it is known, and orders the program's code.
 
 use std::path::Path;
 use std::process::Command;
+use std::{env, fs, io};
 
 /// Names the commit where there is no Git checkout, such as in an image build.
 const COMMIT_VARIABLE: &str = "ROLLCALL_COMMIT";
 /// Relative to this crate, where Cargo runs the script.
 const WORKSPACE: &str = "../../..";
+const HOT_FUNCTIONS: &str = "hot-functions.txt";
 
-fn main() {
+fn main() -> io::Result<()> {
     println!("cargo::rerun-if-env-changed={COMMIT_VARIABLE}");
-    let given = std::env::var(COMMIT_VARIABLE).ok().filter(|commit| !commit.is_empty());
+    let given = env::var(COMMIT_VARIABLE).ok().filter(|commit| !commit.is_empty());
     let suffix = given.or_else(checked_out_commit).map(|commit| format!(" ({commit:.8})")).unwrap_or_default();
     println!("cargo::rustc-env=ROLLCALL_LONG_VERSION={}{suffix}", env!("CARGO_PKG_VERSION"));
+
+    if is_release_with_default_linker() { place_hot_functions_together() } else { Ok(()) }
+}
+
+/// Other linkers, such as mold, reject the script.
+fn is_release_with_default_linker() -> bool {
+    let variable = |name| env::var(name).unwrap_or_default();
+
+    variable("PROFILE") == "release"
+        && variable("TARGET").ends_with("-linux-gnu")
+        && variable("RUSTC_LINKER").is_empty()
+        && !variable("CARGO_ENCODED_RUSTFLAGS").contains("link")
+}
+
+/// Scattered over the program, a message's functions take more pages than the processor's TLB holds. Each miss is
+/// expensive in a virtual machine.
+fn place_hot_functions_together() -> io::Result<()> {
+    println!("cargo::rerun-if-changed={HOT_FUNCTIONS}");
+    let patterns = fs::read_to_string(HOT_FUNCTIONS)?;
+    let sections = patterns.lines().filter(|line| !line.starts_with('#')).map(|one| format!("*(.text.{one})\n"));
+
+    let script = Path::new(&env::var_os("OUT_DIR").unwrap_or_default()).join("hot-functions.ld");
+    fs::write(
+        &script,
+        format!("SECTIONS {{ .text.hot : {{\n{}}} }} INSERT BEFORE .text;", String::from_iter(sections)),
+    )?;
+    println!("cargo::rustc-link-arg-bins=-T{}", script.display());
+    Ok(())
 }
 
 fn checked_out_commit() -> Option<String> {

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from . import device_loads, http_loads, sink_loads
-from .mqtt_loads import connects, messages, returns, subscription_changes
+from .mqtt_loads import PROPERTIES, connects, messages, returns, short_subscriptions, subscription_changes
 from .stage import Stage
 
 Load = Callable[[Stage, int], Awaitable[None]]
@@ -51,6 +51,11 @@ STATUS = partial(http_loads.requests, method="GET", path="/client-id/{name}-{num
 
 CASES = [
     beside_peers("messages: TCP", messages, 16_000, 1600),
+    beside_peers("messages: QoS 0", partial(messages, qos=0), 16_000, 0),
+    beside_peers("messages: QoS 2", partial(messages, qos=2), 16_000, 0),
+    beside_peers("messages: MQTT 5", partial(messages, properties=PROPERTIES), 16_000, 0),
+    beside_peers("messages: 12 KB", partial(messages, payload=bytes(12_000)), 3200, 0),
+    beside_peers("subscribe and unsubscribe", short_subscriptions, 2000, 0),
     beside_peers("messages: TLS", OVER_TLS, 16_000, 1600),
     beside_peers("messages: WebSocket", partial(messages, listener="ws"), 16_000, 1600),
     Case("messages: QUIC", partial(messages, listener="quic"), 3200, Reference(OVER_TLS), 1600),
@@ -62,7 +67,7 @@ CASES = [
     beside_peers("connects", connects, 500, 100),
     beside_peers("connects: TLS", partial(connects, listener="mqtts"), 200, 0),
     Case("HTTP status", STATUS, 2000, AN_EMPTY_REQUEST, 200),
-    Case("HTTP batch status", http_loads.batch_status, 20_000, sqlite("lookup"), 10_000),
+    Case("HTTP batch status", http_loads.batch_status, 100_000, sqlite("lookup"), 10_000),
     Case("HTTP publish", http_loads.publishes, 1000, AN_EMPTY_REQUEST, 200),
     Case("event stream", http_loads.event_stream, 1600, A_MESSAGE, 400),
     Case("calls", http_loads.calls, 1000, AN_EMPTY_REQUEST, 200),
@@ -80,3 +85,10 @@ CASES = [
     beside_peers("three nodes: messages", messages, 16_000, 1600, nodes=3),
     beside_peers("three nodes: returning devices", returns, 300, 0, nodes=3),
 ]
+
+# The cases whose functions a release build places together.
+HOT_CASES = {
+    *(f"messages: {kind}" for kind in ("TCP", "QoS 0", "QoS 2", "MQTT 5", "12 KB", "TLS", "WebSocket")),
+    "subscribe and unsubscribe",
+    "HTTP status",
+}

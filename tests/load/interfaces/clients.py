@@ -1,4 +1,4 @@
-"""Minimal MQTT 3.1.1 and HTTP/1.1 clients. Each write reaches the server as one read, so its work is repeatable."""
+"""Minimal MQTT and HTTP/1.1 clients. Each write reaches the server as one read, so its work is repeatable."""
 
 import asyncio
 import json
@@ -8,6 +8,7 @@ from typing import Any
 
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = 0x10, 0x20, 0x30, 0x40, 0x50, 0x62, 0x70
 SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, DISCONNECT = 0x82, 0x90, 0xA2, 0xB0, 0xE0
+PINGREQ, PINGRESP = 0xC0, 0xD0
 READ_BYTES = 1 << 16
 UPGRADE = (
     b"GET /mqtt HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
@@ -26,6 +27,7 @@ def packet(first: int, body: bytes) -> bytes:
 
 
 def publish(topic: str, payload: bytes, qos: int, packet_id: int, retain: bool = False) -> bytes:
+    """With MQTT 5, the payload begins with the properties."""
     return packet(PUBLISH | qos << 1 | retain, text(topic) + (packet_id.to_bytes(2) if qos else b"") + payload)
 
 
@@ -37,6 +39,10 @@ class Mqtt:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer = reader, writer
         self.buffer = bytearray()
+        self.version = 4
+
+    def no_properties(self) -> bytes:
+        return bytes(self.version == 5)
 
     def send(self, packets: Iterable[bytes]) -> None:
         self.writer.write(b"".join(packets))
@@ -58,12 +64,12 @@ class Mqtt:
         return bodies
 
     def take(self, first: int) -> bytes | None:
-        if len(self.buffer) < 4:
+        if len(self.buffer) < 2 or len(self.buffer) < 2 + (self.buffer[1] >= 128):
             return None
 
         is_long = self.buffer[1] >= 128
         start = 2 + is_long
-        end = start + (self.buffer[1] & 127) + is_long * 128 * self.buffer[2]
+        end = start + (self.buffer[1] & 127) + (128 * self.buffer[2] if is_long else 0)
         if len(self.buffer) < end:
             return None
         if self.buffer[0] >> 4 != first >> 4:
@@ -76,7 +82,8 @@ class Mqtt:
     async def log_in(self, client_id: str, login: tuple[str, str], persistent: bool, will_topic: str = "") -> None:
         flags = 0xC0 | (0 if persistent else 0x02) | (0x2C if will_topic else 0)
         fields = [client_id, *([will_topic, "offline"] if will_topic else []), *login]
-        self.send([packet(CONNECT, text("MQTT") + bytes([4, flags, 0, 0]) + b"".join(map(text, fields)))])
+        header = text("MQTT") + bytes([self.version, flags, 0, 0]) + self.no_properties()
+        self.send([packet(CONNECT, header + b"".join(map(text, fields)))])
 
         (connack,) = await self.receive(CONNACK)
         if connack[1] != 0:
@@ -84,13 +91,18 @@ class Mqtt:
 
     async def subscribe(self, filters: list[str], qos: int) -> None:
         """Sends one packet for each filter, all at once."""
-        self.send(packet(SUBSCRIBE, n.to_bytes(2) + text(one) + bytes([qos])) for n, one in enumerate(filters, 1))
-        if any(suback[2] != qos for suback in await self.receive(SUBACK, len(filters))):
+        requests = (self.no_properties() + text(one) + bytes([qos]) for one in filters)
+        self.send(packet(SUBSCRIBE, number.to_bytes(2) + request) for number, request in enumerate(requests, 1))
+        if any(suback[-1] != qos for suback in await self.receive(SUBACK, len(filters))):
             raise RuntimeError("a subscription was rejected")
 
     async def unsubscribe(self, filters: list[str]) -> None:
         self.send(packet(UNSUBSCRIBE, n.to_bytes(2) + text(one)) for n, one in enumerate(filters, 1))
         await self.receive(UNSUBACK, len(filters))
+
+    async def ping(self) -> None:
+        self.send([packet(PINGREQ, b"")])
+        await self.receive(PINGRESP)
 
     async def take_messages(self, count: int, qos: int) -> list[bytes]:
         """Receives messages and acknowledges them together."""

@@ -6,9 +6,10 @@ import signal
 import subprocess
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 # The calls that move a client's data or sync a file. The others, such as futex, depend on timing.
@@ -21,6 +22,7 @@ class Cost:
     cpu_seconds: float = 0
     memory_bytes: int = 0
     system_calls: int = 0
+    samples: Counter[str] = field(default_factory=Counter)
 
 
 def cpu_seconds(pids: list[int]) -> float:

@@ -128,13 +128,20 @@ class Stage:
         return await connection.create_stream()
 
     async def mqtt(
-        self, client: str, listener: str = "mqtt", node: int = 0, persistent: bool = False, will_topic: str = ""
+        self,
+        client: str,
+        listener: str = "mqtt",
+        node: int = 0,
+        persistent: bool = False,
+        will_topic: str = "",
+        version: int = 4,
     ) -> Mqtt:
         streams = await self.open(listener, node)
         connection = MqttOverWebSocket(*streams) if listener == "ws" else Mqtt(*streams)
         if isinstance(connection, MqttOverWebSocket):
             await connection.upgrade()
 
+        connection.version = version
         await connection.log_in(f"{self.name}-{client}", (USER, self.cluster.password), persistent, will_topic)
         return connection
 
