@@ -20,7 +20,7 @@ use rollcall_types::{FeedPosition, InboxGroup, PartitionId};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::{
     sync::Semaphore,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, sleep_until, timeout_at},
 };
 
 /// How long the leader may delay committing its feed offset after it skips entries that have no subscribers. After a
@@ -68,6 +68,7 @@ impl FeedIngester {
         let mut move_by = None;
         let mut repeater = Repeater::new(&self.inboxes, partition);
         loop {
+            repeater.look_for_misses();
             repeater.repeat_if_due(cursor).await;
 
             let wake_at = [move_by, repeater.due_at()].into_iter().flatten().min();
@@ -78,6 +79,7 @@ impl FeedIngester {
                 None => tokio::select! {
                     biased;
                     past = feed.wait_until_past(cursor) => past.map(|()| true)?,
+                    () = sleep_until(self.next_commit_time()) => continue,
                     () = until_filterable(self.inboxes.replication.groups(), partition) => continue,
                 },
             };
@@ -109,7 +111,6 @@ impl FeedIngester {
                 let _turn = self.in_flight.acquire().await.ok()?;
                 self.wait_for_capacity(&take, began, patience).await;
                 self.propose(take, cursor).await?;
-                repeater.look_for_misses();
             } else if !take.new_sessions.is_empty() || move_by.is_some_and(|due| due <= Instant::now()) {
                 self.propose(take, cursor).await?;
             } else {

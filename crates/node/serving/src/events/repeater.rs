@@ -32,7 +32,7 @@ impl<'a> Repeater<'a> {
         self.due_at
     }
 
-    /// Call this after the group has applied messages from the feed.
+    /// Call this regularly, because a shared subscription can miss a will that another node sends.
     pub(crate) fn look_for_misses(&mut self) {
         if self.due_at.is_none() && self.has_waiting_subscribers() {
             self.due_at = Some(Instant::now());

@@ -75,6 +75,31 @@ fn the_end_of_the_storage_leaves_no_wrong_status_in_a_shared_subscription() {
     recovers_from_the_end_of_the_storage(&["$share/g/status/#", "$share/g/$events/#"]);
 }
 
+#[test]
+fn a_shared_subscription_that_misses_only_wills_gets_them_after_one_notice() {
+    let mut setup = Setup { nodes: 3, ..Setup::default() };
+    setup.groups.inbox_limits.group_bytes = STORAGE_BYTES;
+
+    passes(setup, |c| {
+        subscribe(c, 1, "backend", &["$share/g/status/#", EventsGap::TOPIC]).disconnect();
+
+        let ids = Vec::from_iter((0..30).map(|number| format!("car{number}")));
+        for id in &ids {
+            device(c, 2, id, 16_000).abort();
+            c.run(50);
+        }
+
+        let backend = c.connect(3, Connect::persistent("backend"));
+        c.within(20_000, "all wills", |_| {
+            let payloads = backend.payloads();
+            ids.iter().all(|id| payloads.iter().any(|payload| payload.trim_end() == id))
+        })?;
+
+        let notices = backend.payloads().iter().filter(|payload| payload.contains("events.gap")).count();
+        ensure(notices == 1, format!("{notices} gap notices"))
+    });
+}
+
 fn recovers_from_the_end_of_the_storage(filters: &'static [&'static str]) {
     let mut setup = Setup { nodes: 3, ..Setup::default() };
     setup.groups.inbox_limits.group_bytes = STORAGE_BYTES;
