@@ -90,12 +90,16 @@ fn a_shared_subscription_that_misses_only_wills_gets_them_after_one_notice() {
         }
 
         let backend = c.connect(3, Connect::persistent("backend"));
-        c.within(20_000, "all wills", |_| {
-            let payloads = backend.payloads();
-            ids.iter().all(|id| payloads.iter().any(|payload| payload.trim_end() == id))
-        })?;
+        let mut received = Vec::new();
+        let has_all_wills = (0..CHECKS_MAX).any(|_| {
+            c.run(CHECK_INTERVAL_MS);
+            let new = backend.payloads().into_iter().skip(received.len());
+            received.extend(new.map(|payload| payload.trim_end().to_owned()));
+            ids.iter().all(|id| received.contains(id))
+        });
+        ensure(has_all_wills, format!("some wills are missing: {received:?}"))?;
 
-        let notices = backend.payloads().iter().filter(|payload| payload.contains("events.gap")).count();
+        let notices = received.iter().filter(|payload| payload.contains("events.gap")).count();
         ensure(notices == 1, format!("{notices} gap notices"))
     });
 }
